@@ -17,7 +17,8 @@ import trio
 from bench.load_plan import NEVER, ClientPlan, ClientReport, PlanItem, TimingLog, read_plan
 from bench.sessions import AdapterSession, LedgerSession, Session
 from bench.stats import quantile
-from p2pledger.node.home.home import Layout, load_founding
+from p2pledger.home.home import load_founding
+from p2pledger.home.layout import Layout
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailable
 
 PROGRESS_S = 0.25

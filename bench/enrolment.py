@@ -23,8 +23,8 @@ from starlette.routing import Route
 
 from bench.gateway.programs import stop_in_order
 from bench.procfs import usage
+from p2pledger.custodian.patients.merges import UNSENT
 from p2pledger.custodian.service.database import open_tables
-from p2pledger.custodian.service.patient_merges import UNSENT
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import served
 from p2pledger.demo.service import vault_service

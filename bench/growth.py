@@ -14,12 +14,12 @@ import time
 from pathlib import Path
 
 from p2pledger.engine.ports import StateFlush
+from p2pledger.node.storage.state_store import LmdbStateStore
+from p2pledger.node.storage.write_buffer import TURN
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Bytes32, ChainId, Height
 from p2pledger.state.tree import inner_nodes
 from p2pledger.state.view import Writes
-from p2pledger.storage.state_store import LmdbStateStore
-from p2pledger.storage.write_buffer import TURN
 
 PATIENTS = 1_000
 VALUE_BYTES = 175

@@ -35,15 +35,15 @@ from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody
 from p2pledger.engine.proposals import Selection, build
 from p2pledger.engine.retention import LOOK_MS, Retention, RetentionEnforcer
 from p2pledger.engine.timers import Timers
+from p2pledger.home.home import Home
 from p2pledger.node.application import rules_of
-from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.archiver import archive_at_once
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, P2PLedgerError, Unavailable
 from p2pledger.primitives.ids import View
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
-from p2pledger.storage.state_store import LmdbStateStore
 
 BLOCK = limits.BLOCK_TRANSACTIONS_TARGET
 """Transactions per block. It matches blocks under load, so the chain has a realistic number of blocks and

@@ -12,11 +12,11 @@ from bench.stats import median
 
 JOBS = {
     "state tree": "engine.executor:Executor._update_tree",
-    "state flush": "storage.state_store:LmdbStateStore.flush",
+    "state flush": "node.storage.state_store:LmdbStateStore.flush",
     "end of flush": "engine.executor:Executor.flushed",
     "block": "engine.executor:Executor.apply",
-    "ledger write": "storage.ledger:LmdbLedgerStore.apply",
-    "sign floor": "storage.sign_floor:SignFloor.raise_to",
+    "ledger write": "node.storage.ledger:LmdbLedgerStore.apply",
+    "sign floor": "node.storage.sign_floor:SignFloor.raise_to",
     "junk scores": "engine.origin_quota:OriginQuota.judge",
 }
 LONG_S = 0.005

@@ -7,8 +7,8 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.demo.population import HEALTH_MIX, PlannedTransaction, Population
 from p2pledger.demo.workload_population import KIND, WorkloadPopulation, application_of
 from p2pledger.execution.contract import Rulebook
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.primitives.codec import encode
-from p2pledger.rules import KNOWN
 from p2pledger.sim.workload import load_workload
 from p2pledger.wallet.keyring import OrganisationWallet
 

@@ -8,7 +8,7 @@ from p2pledger.chain.transaction import sign
 from p2pledger.health.access import leases
 from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, ConsentGrant, actor_commit, sign_pop
 from p2pledger.health.identity.credentials import CredentialIssue
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.ids import Millis, Nonce

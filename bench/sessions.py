@@ -22,7 +22,7 @@ from bench.procfs import usage
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus.anchor import Anchor, check_receipt
-from p2pledger.health_wire.api import AwaitReceipt, Challenge, Failure, ReceiptReply, Reply, SubmitMany, Welcome
+from p2pledger.health.wire.api import AwaitReceipt, Challenge, Failure, ReceiptReply, Reply, SubmitMany, Welcome
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
 from p2pledger.network.pending_connections import receive_first

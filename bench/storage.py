@@ -22,13 +22,13 @@ from p2pledger.engine.lines.store import SHARED
 from p2pledger.execution import keys
 from p2pledger.health import state_keys
 from p2pledger.health.access import leases, log
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
+from p2pledger.node.storage.sizes import table_sizes
+from p2pledger.node.storage.state_store import LINES, STATE
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.state.buckets import PAIR_BYTES
-from p2pledger.storage.sizes import table_sizes
-from p2pledger.storage.state_store import LINES, STATE
 
 START_MS = 1_800_000_000_000
 YEAR_MS = 365 * 24 * HOUR_MS

@@ -25,7 +25,7 @@ from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
 from p2pledger.demo.cluster import Cluster
 from p2pledger.health.identity.credentials import CredentialIssue
-from p2pledger.health_wire.api import Challenge, GetBlock
+from p2pledger.health.wire.api import Challenge, GetBlock
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import Tag, encode_frame
 from p2pledger.network.pending_connections import receive_first

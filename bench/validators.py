@@ -23,7 +23,7 @@ from bench.running_relay import RunningRelay, full_mesh
 from bench.scenario import Stage
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.config import ENV_PREFIX, Address
+from p2pledger.home.config import ENV_PREFIX, Address
 from p2pledger.node.genesis.ceremony import render_config
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.sim.wan import Wan

@@ -32,8 +32,8 @@ def uses_native_code() -> bool:
 
     One that was built for an earlier release still checks signatures, but lacks the write buffer.
     """
+    from p2pledger.node.storage.buffer_choice import fastest_buffer, native_buffer
     from p2pledger.primitives import signatures
-    from p2pledger.storage.buffer_choice import fastest_buffer, native_buffer
 
     return signatures.is_native() and fastest_buffer() is native_buffer
 

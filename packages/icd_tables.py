@@ -7,10 +7,10 @@ from zipfile import ZipFile
 
 from lxml import etree
 
-from p2pledger.fhir.code_systems import ICD_10
-from p2pledger.fhir.default_codes import written_codes
-from p2pledger.fhir.sensitivity import Label
-from p2pledger.terminology.roots import Roots
+from p2pledger.custodian.terminology.roots import Roots
+from p2pledger.health.fhir.code_systems import ICD_10
+from p2pledger.health.fhir.default_codes import written_codes
+from p2pledger.health.fhir.sensitivity import Label
 
 _CHAPTERS = written_codes()
 _OPEN_CHAPTERS = ("U", "Z")

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from p2pledger.fhir.subjects import ABOUT, INVOLVED, USUALLY
+from p2pledger.health.fhir.subjects import ABOUT, INVOLVED, USUALLY
 
 
 def of_hl7(folder: Path) -> dict[str, set[str]]:

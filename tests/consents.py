@@ -102,7 +102,7 @@ def document(kind: str) -> bytes:
 
 
 def _shown(path: Path) -> str:
-    from p2pledger.fhir.pcf import read_consent
+    from p2pledger.health.fhir.pcf import read_consent
     from p2pledger.primitives.errors import InvalidInput
 
     try:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.store.settings import Location, Server
+from p2pledger.home.store_settings import Location, Server
 
 _USER = "nobody"
 """PostgreSQL refuses to run as root."""
@@ -213,7 +213,7 @@ class PostgresServer:
 
     def new_store(self, name: str = "") -> Server:
         """Create a role and its schema, with the tables."""
-        from p2pledger.store import admin
+        from p2pledger.service.database import admin
 
         server = self.new_schema(name)
         admin.upgrade(Location(Path("unused"), server))
@@ -258,7 +258,7 @@ def gateway_environment_of(server: Server) -> dict[str, str]:
 
 def redirect_stores(postgres: PostgresServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Put every store that this process would open as a file on the server, with one schema for each folder."""
-    from p2pledger.store.store import Store
+    from p2pledger.service.database.store import Store
 
     schemas, open_store = {}, Store.__init__
 

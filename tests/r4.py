@@ -107,7 +107,7 @@ def _put(made: dict[str, Any], path: str, value: Any) -> None:
 
 def differences(folder: Path) -> Iterator[str]:
     """What either table has and HL7 has not, and dated types of the patient compartment without a date here."""
-    from p2pledger.fhir.clinical_dates import DATED
+    from p2pledger.health.fhir.clinical_dates import DATED
 
     with (folder / "elements.tsv").open(encoding="utf-8") as file:
         typed = {row["element"]: set(row["types"].split()) for row in csv.DictReader(file, delimiter="\t")}

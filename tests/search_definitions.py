@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from xml.etree import ElementTree
 
-from p2pledger.fhir.directory_types import DIRECTORY
+from p2pledger.health.fhir.directory_types import DIRECTORY
 
-TABLES = Path(__file__).parents[1] / "p2pledger" / "fhir" / "search"
+TABLES = Path(__file__).parents[1] / "p2pledger" / "health" / "fhir" / "search"
 ALSO_SERVED = {"Device", "Task", *DIRECTORY}
 """The types that the gateway serves although they are not in the Patient compartment."""
 SEARCHABLE = {

@@ -10,8 +10,8 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from p2pledger.fhir.code_systems import ICD_10
-from p2pledger.fhir.default_codes import DEFAULT_CODES
+from p2pledger.health.fhir.code_systems import ICD_10
+from p2pledger.health.fhir.default_codes import DEFAULT_CODES
 
 WORDS = {
     "PSY": r"psychi|psychot|psychos[ei]|depressi(on|ve)|anxiety|schizo|bipolar|suicid|self-harm|\bmental|\bmood",

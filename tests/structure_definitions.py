@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 
 from tests.search_definitions import NAMESPACE, values
 
-TABLE = Path(__file__).parents[1] / "p2pledger" / "fhir" / "patching" / "structures.tsv"
+TABLE = Path(__file__).parents[1] / "p2pledger" / "health" / "fhir" / "patching" / "structures.tsv"
 _INLINE = ("Element", "BackboneElement")
 _CODES_MAX = 100
 """Only the lists of FHIR's own types are longer."""

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { type Plugin, type ProxyOptions } from 'vite'
 import { writeModules } from './i18n.ts'
 
-const CATALOGUE = fileURLToPath(new URL('../p2pledger/i18n/', import.meta.url))
+const CATALOGUE = fileURLToPath(new URL('../p2pledger/health/i18n/', import.meta.url))
 /** Every path that Vite does not serve itself, so that a new route of the server needs no entry here. */
 const SERVER_PATHS = '^/(?!$|\\?|@|src/|node_modules/|pdf/|index\\.html|icon\\.svg|app\\.webmanifest)'
 

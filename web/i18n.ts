@@ -1,11 +1,11 @@
-/** Turns the catalogue of sentences (p2pledger/i18n) into typed modules in src/words, one per language. */
+/** Turns the catalogue of sentences (p2pledger/health/i18n) into typed modules in src/words, one per language. */
 
 import { existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
 
 export interface Sentences { [key: string]: string | Sentences }
 
 export const LANGUAGES = ['en', 'de', 'fr', 'it', 'es']
-const CATALOGUE = new URL('../p2pledger/i18n/', import.meta.url)
+const CATALOGUE = new URL('../p2pledger/health/i18n/', import.meta.url)
 const MODULES = new URL('src/words/', import.meta.url)
 /** Areas that are a download of their own, for the screens that need them. */
 export const LOADED_APART = ['clinical', 'consents', 'network']
@@ -14,7 +14,7 @@ const LOADED_WITH: Record<string, string[]> = { clinical: ['chart', 'rights', 's
 /** Areas that the patient's screens do not use, or load apart. */
 const NOT_IN_PAGES = ['accounting', 'effects', 'staff', 'terms', 'wallet', ...LOADED_APART, ...Object.values(LOADED_WITH).flat()]
 const PLACEHOLDER = /\{(\w+)\}/g
-const NOTE = '// Written by web/i18n.ts from p2pledger/i18n. Change the sentences there.\n'
+const NOTE = '// Written by web/i18n.ts from p2pledger/health/i18n. Change the sentences there.\n'
 
 const readArea = (area: string, language: string): Sentences => JSON.parse(readFileSync(new URL(`${area}/${language}.json`, CATALOGUE), 'utf8'))
 const staffSentencesIn = (language: string): Sentences => ({ ...readArea('staff', language), terms: readArea('terms', language) })

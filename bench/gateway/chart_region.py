@@ -22,7 +22,7 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import free_port
 from p2pledger.gateway.config import FILE
 from p2pledger.gateway.labels.lookup import SETTLED_S
-from p2pledger.node.config import ENV_PREFIX
+from p2pledger.home.config import ENV_PREFIX
 
 MEMBERS, PROTOCOL = 4, 4
 _BATCH = 1_000

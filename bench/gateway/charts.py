@@ -8,7 +8,7 @@ from importlib.resources import files
 from uuid import UUID
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.spans import extract_bundle
+from p2pledger.health.fhir.spans import extract_bundle
 
 _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 

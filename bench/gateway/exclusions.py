@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from bench.gateway.hospital import Hospital
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.seal import Handles
-from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.records.manifest import encounter_name
 

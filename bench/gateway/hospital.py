@@ -18,11 +18,11 @@ from bench.gateway.programs import READY_S_MAX, Program
 from p2pledger.chain.transaction import sign
 from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.ledger import LedgerClient, Receipt
+from p2pledger.custodian.access_log.details import AccessDetails
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service.access_details import AccessDetails
-from p2pledger.custodian.service.consent_cards import TABLE as CARDS
+from p2pledger.custodian.consents.cards import TABLE as CARDS
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables, open_tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import free_port
 from p2pledger.demo.issuer import Issuer
@@ -31,15 +31,15 @@ from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.gateway.config import FILE
 from p2pledger.gateway.folder import STAFF, Addresses, create
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
-from p2pledger.http.client import client
-from p2pledger.node.config import ENV_PREFIX
+from p2pledger.home.config import ENV_PREFIX
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Nonce
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.details_wire import AccessDetail
-from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.details_wire import AccessDetail
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.service.http.client import client
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 

@@ -16,11 +16,11 @@ from starlette.requests import Request
 
 from bench.gateway.weekly_charts import Resource
 from p2pledger.demo.r4_server import CONTROLS, R4Server
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import targets_in
-from p2pledger.http.server import serve_at
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.server import serve_at
 
 
 class IndexedServer(R4Server):

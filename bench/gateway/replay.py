@@ -22,7 +22,6 @@ from bench.gateway.hospital import Hospital, made, small_server, standing
 from bench.gateway.programs import stop_in_order
 from bench.progress import ProgressDisplay
 from bench.stats import quantile
-from p2pledger.audit.leases import check_leases
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import MEMBERS, PATIENCE_S
@@ -30,6 +29,7 @@ from p2pledger.health.access.leases import is_close, is_opening
 from p2pledger.health.consent.contracts import role_handle
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.durations import DAY_MS
+from p2pledger.records.audit.leases import check_leases
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 
 RULES = {"checkpoint_interval": 10}

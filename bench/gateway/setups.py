@@ -19,8 +19,8 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import MEMBERS
 from p2pledger.gateway.api.affinity import worker_of
 from p2pledger.gateway.config import FILE
+from p2pledger.home.config import ENV_PREFIX
 from p2pledger.network.port import ClientSettings
-from p2pledger.node.config import ENV_PREFIX
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.wallet.consents import Scope, grant_consent

@@ -28,12 +28,13 @@ from p2pledger.engine.events import BatchVerified, VerifyBatch
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody
 from p2pledger.engine.signature_checks import SignatureChecker
-from p2pledger.node.home.home import Layout, load_node_keys
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.home.home import load_node_keys
+from p2pledger.home.layout import Layout
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, Millis, NodeId
-from p2pledger.rules import KNOWN
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.wallet.keyring import OrganisationWallet
 
 T = TypeVar("T")

@@ -24,8 +24,8 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.batch_index import IndexSettings
+from p2pledger.records.objects.bucket import BucketStore
 from p2pledger.records.vault import Vault
-from p2pledger.vault.bucket import BucketStore
 from p2pledger.wallet.keyring import Custodian, Patient
 
 _ADDED_AT_ONCE = 100_000

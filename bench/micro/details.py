@@ -20,10 +20,10 @@ from bench.baselines.released import unpack
 from bench.micro import details_load
 from bench.micro.details_load import LEASES_PER_DELIVERY, READS_PER_LEASE, NoCustodian, cpu_ms_per_read
 from bench.procfs import exact_cpu_s
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location, Server
-from p2pledger.store.store import Store
-from p2pledger.vault.details_wire import AccessDetail
+from p2pledger.home.store_settings import Location, Server
+from p2pledger.records.wire.details_wire import AccessDetail
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
 
 _READERS = (1, LEASES_PER_DELIVERY)
 _RELEASE, _COMMIT = "0.3.0", "7b31eeec"

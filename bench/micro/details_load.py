@@ -11,7 +11,7 @@ from typing import Protocol
 import trio
 
 from p2pledger.primitives.ids import Bytes16, Millis
-from p2pledger.vault.details_wire import AccessDetail, Requestor
+from p2pledger.records.wire.details_wire import AccessDetail, Requestor
 
 READS_PER_LEASE, RECORDS_PER_READ, LEASES_PER_DELIVERY = 20, 20, 16
 _REQUESTOR = Requestor(Bytes16(bytes(16)), None, "https://login.example.org", "dr-weber", "chart-viewer", "192.0.2.1")

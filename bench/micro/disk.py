@@ -22,7 +22,7 @@ from bench.population import Population
 from bench.scenario import Workload
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.retention import Retention
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.main_loop import GC_YOUNG
 
 ORGANISATIONS = 16

@@ -20,7 +20,7 @@ from bench.population import PlannedTransaction, Population
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.lines.packing import pack_step
 from p2pledger.engine.retention import Retention
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.main_loop import GC_YOUNG
 from p2pledger.primitives.durations import DAY_MS
 

@@ -15,11 +15,11 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, LetGo, Thin
 from p2pledger.engine.retention import PACK_HEIGHTS
+from p2pledger.node.storage.block_tables import OLD_CERTIFIED, OLD_HEADERS
+from p2pledger.node.storage.ledger import BLOCKS, LmdbLedgerStore
+from p2pledger.node.storage.sizes import table_sizes
 from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.sim.world import World
-from p2pledger.storage.block_tables import OLD_CERTIFIED, OLD_HEADERS
-from p2pledger.storage.ledger import BLOCKS, LmdbLedgerStore
-from p2pledger.storage.sizes import table_sizes
 
 PAUSES_MS = {"busy": 40, "quiet": 60_000}
 """The time between two transactions. The quiet chain consists almost entirely of heartbeats, one a second."""

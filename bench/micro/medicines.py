@@ -20,22 +20,23 @@ from typing import cast
 import trio
 
 from bench.micro.blocks import Bench
+from p2pledger.applications.medicines.client import PackageNames, Trader, check
+from p2pledger.applications.medicines.epcis.gs1 import read_code
 from p2pledger.chain.transaction import sign
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.demo.cluster import Cluster
 from p2pledger.health.medicines import stock
 from p2pledger.health.medicines.contracts import ProductRegister, UnitsCommission
-from p2pledger.medicines.client import PackageNames, Trader, check
-from p2pledger.medicines.epcis.gs1 import read_code
+from p2pledger.home.home import load_node_keys
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.profiles import BY_NAME
-from p2pledger.node.home.home import Layout, load_node_keys
+from p2pledger.node.storage.sizes import opened
+from p2pledger.node.storage.state_store import LmdbStateSnapshot
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Millis, Nonce
 from p2pledger.state import tree
-from p2pledger.storage.sizes import opened
-from p2pledger.storage.state_store import LmdbStateSnapshot
 
 NAMES, GTIN = PackageNames(b"n" * 32), "09504000054007"
 CASE, LOT = 200, 100_000

@@ -22,10 +22,10 @@ from bench.load_plan import PlanItem, SessionPlan, TimingLog
 from bench.population import PlannedTransaction, Population
 from bench.sessions import LedgerSession
 from p2pledger.demo.cluster import Cluster
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.main_loop import GC_YOUNG, SWITCH_S
-from p2pledger.node.monitoring.logs import configure_logs
 from p2pledger.node.node import MemberNode, opened
+from p2pledger.service.logs import configure_logs
 
 IN_FLIGHT = 900
 PATIENTS = 8

@@ -18,20 +18,20 @@ from p2pledger.client.encryption import Algorithm
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext, prepare_bundle
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.commitments import RecordRef, check_commitment
+from p2pledger.health.threshold import dkg
+from p2pledger.health.threshold.capsule import Label, check_capsule
+from p2pledger.health.threshold.dkg import Ceremony, CeremonyId, Deal
+from p2pledger.health.threshold.encryption import BoxSecret, Sealer, encrypt_once, seal
+from p2pledger.health.threshold.group import base_times, random_scalar, times
+from p2pledger.health.threshold.key_release import AccessContext, KeyRelease, ShareHolder, share_context
+from p2pledger.health.threshold.long_term import LongTerm, ReleasedShare
+from p2pledger.health.threshold.one_time import OneTime, OneTimeHolder
+from p2pledger.health.threshold.participant import Participant
+from p2pledger.health.threshold.proofs import prove_equal_logs
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import ChainId, Millis
 from p2pledger.records.manifest import open_with_key, seal_record
-from p2pledger.threshold import dkg
-from p2pledger.threshold.capsule import Label, check_capsule
-from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal
-from p2pledger.threshold.encryption import BoxSecret, Sealer, encrypt_once, seal
-from p2pledger.threshold.group import base_times, random_scalar, times
-from p2pledger.threshold.key_release import AccessContext, KeyRelease, ShareHolder, share_context
-from p2pledger.threshold.long_term import LongTerm, ReleasedShare
-from p2pledger.threshold.one_time import OneTime, OneTimeHolder
-from p2pledger.threshold.participant import Participant
-from p2pledger.threshold.proofs import prove_equal_logs
 from p2pledger.wallet.keyring import Custodian, Patient
 
 SIZES = (4, 7, 10, 16)

@@ -21,13 +21,13 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.enrolment.status import NO_KEY, PatientStatus
 from p2pledger.health.identity.directory import Identity, KeyOwner, Organisation
-from p2pledger.health_wire.copy_api import FollowRows, RowChanges
-from p2pledger.judge.copy_file import CopiedState, CopyFile, CopyProgress
-from p2pledger.judge.state_copy import copy_keys
+from p2pledger.health.wire.copy_api import FollowRows, RowChanges
 from p2pledger.node.client_port.row_feed import RowFeed
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import AccountKey, ChainId, Height, Millis
+from p2pledger.records.judge.copy_file import CopiedState, CopyFile, CopyProgress
+from p2pledger.records.judge.state_copy import copy_keys
 from p2pledger.wallet.enrolment import objection
 
 _MEMBER, _ACCOUNT, _NOW_MS = bytes(range(16)), AccountKey(bytes(range(32))), Millis(1_800_000_000_000)

@@ -18,14 +18,14 @@ from typing import NamedTuple
 
 from p2pledger.engine.ports import StateFlush
 from p2pledger.execution.tree_depth import step_for
+from p2pledger.node.storage.sizes import table_sizes
+from p2pledger.node.storage.state_store import TREE, LmdbStateStore
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import ChainId, Height
 from p2pledger.state import tree
 from p2pledger.state.buckets import bucket_of
 from p2pledger.state.tree_shape import BUCKETS, DEPTH_MAX, DEPTH_MIN, SHAPE_KEY, TreeShape
 from p2pledger.state.view import Writes
-from p2pledger.storage.sizes import table_sizes
-from p2pledger.storage.state_store import TREE, LmdbStateStore
 
 FILLED = 256
 

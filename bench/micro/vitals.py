@@ -14,11 +14,11 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
+from p2pledger.applications.vitals.collector import Collector
+from p2pledger.applications.vitals.minutes import GatewayFolder
+from p2pledger.applications.vitals.observations import observations, proven_minutes
+from p2pledger.applications.vitals.samples import read_line
 from p2pledger.primitives.crypto import BoxKey
-from p2pledger.vitals.collector import Collector
-from p2pledger.vitals.minutes import GatewayFolder
-from p2pledger.vitals.observations import observations, proven_minutes
-from p2pledger.vitals.samples import read_line
 
 START_S = 1_790_000_000
 

@@ -28,9 +28,10 @@ from bench.remote import rpc
 from bench.remote.shaper import Shaper
 from bench.validators import READY_S_MAX, Counters, counters_of, usage_of
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
+from p2pledger.home.home import load_founding
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import CreatedMember, render_config
-from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.wan import Wan
 

@@ -15,7 +15,7 @@ from bench.remote import bundle, ssh
 from bench.remote.agent import TOKEN, Agent
 from bench.remote.hosts import Host
 from bench.remote.rpc import ENDS, Link
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from p2pledger.primitives.errors import ConfigError, Unavailable
 
 PING_S = 10.0

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from p2pledger.node.genesis.ceremony import PORT_DEFAULT, PORTS_PER_MEMBER
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.limits import VALIDATORS_MAX

@@ -19,11 +19,11 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.cli.common.connection import own_node
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
-from p2pledger.health_wire.api import AccountReply, GetAccount
+from p2pledger.health.wire.api import AccountReply, GetAccount
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.network.status_api import StatusReply
 from p2pledger.node.application import load_application, name_of
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.wallet.keyring import OrganisationWallet
 

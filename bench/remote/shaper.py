@@ -13,7 +13,7 @@ from functools import partial
 import trio
 
 from bench.remote.rpc import ENDS
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from p2pledger.sim.wan import Wan, WanModel
 
 _CHUNK = 64 * 1024

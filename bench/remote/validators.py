@@ -16,9 +16,9 @@ from bench.remote.fleet import Machine, clock_offsets, gather
 from bench.scenario import Stage
 from bench.validators import SETTLE_S, Counters, Sample, Validators, environ_of
 from p2pledger.client.links import Node as NodeAddress
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import PORTS_PER_MEMBER
-from p2pledger.node.home.home import Layout
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.sim.wan import Wan
 

@@ -25,12 +25,12 @@ from p2pledger.engine.executor import genesis_flush
 from p2pledger.execution.contract import Application, Rulebook
 from p2pledger.execution.execute import BlockEffects, execute_block
 from p2pledger.node.driver import EVENTS_AT_ONCE
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId, ValidatorId
 from p2pledger.sim.consortium import WALL_START_MS, Consortium
 from p2pledger.sim.wan import Wan, WanModel
 from p2pledger.state.view import StateView
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 VERIFICATIONS_KEPT = 20_000
 Work = Iterator[float]

@@ -11,12 +11,12 @@ _WIRE = {
     "Messages between nodes": "engine.messages.PeerMessage",
     "Consensus messages": "consensus.messages.Message",
     "State sync messages": "engine.messages.TransferPart",
-    "Client requests": "health_wire.api.Request",
-    "Replies to clients": "health_wire.api.Reply",
-    "Vault requests": "vault.wire.Question",
-    "Vault replies": "vault.wire.Answer",
-    "Signer requests": "signer.wire.SignerQuestion",
-    "Signer replies": "signer.wire.SignerReply",
+    "Client requests": "health.wire.api.Request",
+    "Replies to clients": "health.wire.api.Reply",
+    "Vault requests": "records.wire.wire.Question",
+    "Vault replies": "records.wire.wire.Answer",
+    "Signer requests": "node.signer.wire.SignerQuestion",
+    "Signer replies": "node.signer.wire.SignerReply",
 }
 _ENCODING = (
     "Each is encoded as a MessagePack array of its tag and its fields, in the order shown. [Formats](formats.md) "

@@ -10,7 +10,7 @@ from docs.generate import source
 from docs.generate.markdown import one_line, paragraphs, table
 from p2pledger.chain.genesis import EXTENDED_NAMES, ExtendedParameters
 from p2pledger.gateway.config import GatewayConfig
-from p2pledger.node.config import Config
+from p2pledger.home.config import Config
 
 _UNITS = "A name ends with its unit: `_ms` is milliseconds, `_s` seconds, `mib` MiB and `gib` GiB."
 

@@ -57,8 +57,8 @@ def chaos(workload: str, seed: int | None, minutes: float, validators: int, fold
       p2pledger chaos --minutes 2
       p2pledger chaos --workload counters.py:Moves --seed 7
     """
-    from p2pledger.chaos import isolation
-    from p2pledger.chaos.run import Chaos, run_chaos
+    from p2pledger.demo.chaos import isolation
+    from p2pledger.demo.chaos.run import Chaos, run_chaos
     from p2pledger.node.application import absolute
     from p2pledger.sim.workload import load_workload
 

@@ -18,8 +18,8 @@ This example prints every request that was ever made for a patient's records:
     trio.run(main, *sys.argv[1:])
 
 `await ledger.submit(operation)` submits a transaction; the operations are in `p2pledger.health`.
-`p2pledger.wallet` manages keys, `p2pledger.records` reads encrypted records, and `p2pledger.audit` builds reports.
-Pass `epochs=Epochs(founding, file)` to `open_ledger` to cache the chain's validator sets between runs.
+`p2pledger.wallet` manages keys, `p2pledger.records` reads encrypted records, and `p2pledger.records.audit` builds
+reports. Pass `epochs=Epochs(founding, file)` to `open_ledger` to cache the chain's validator sets between runs.
 """
 
 TYPE_CHECKING = False  # importing `typing` for this would take as long as starting Python

@@ -19,7 +19,7 @@ from p2pledger.chain.transaction import Transaction
 from p2pledger.client.links import Links, Node
 from p2pledger.client.requests import FAULTS, NodeErrors, reason
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.health_wire.api import Failure, Outcomes, Reply, SubmitMany
+from p2pledger.health.wire.api import Failure, Outcomes, Reply, SubmitMany
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, PeerFault, ProofError, Rejected, Unavailable

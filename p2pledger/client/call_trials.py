@@ -17,8 +17,8 @@ from p2pledger.client.requests import FAULTS, Asker
 from p2pledger.contracts.program import Program
 from p2pledger.health import state_keys
 from p2pledger.health.deployed.calls import ContractCall
-from p2pledger.health_wire.api import AccountReply, CurrentReply, GetAccount, GetCurrent
-from p2pledger.health_wire.contract_api import TrialReply, TryCall
+from p2pledger.health.wire.api import AccountReply, CurrentReply, GetAccount, GetCurrent
+from p2pledger.health.wire.contract_api import TrialReply, TryCall
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import Height
 

@@ -24,8 +24,8 @@ from p2pledger.primitives.errors import Code, InvalidInput, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId
 
 if TYPE_CHECKING:
-    from p2pledger.health_wire.api import Question, Reply
-    from p2pledger.health_wire.feed_api import Subscribe
+    from p2pledger.health.wire.api import Question, Reply
+    from p2pledger.health.wire.feed_api import Subscribe
 
 _PING_S = 30.0
 _OUT_BYTES_MAX = 16 * limits.CLIENT_FRAME_BYTES_MAX
@@ -205,6 +205,6 @@ def _status_shape() -> "Shape[Reply]":
 
 @cache
 def _reply_shape() -> "Shape[Reply]":
-    from p2pledger.health_wire.api import Reply
+    from p2pledger.health.wire.api import Reply
 
     return Shape(Reply)

@@ -25,7 +25,7 @@ from p2pledger.health.deployed.calls import ContractCall, ContractEmitted
 from p2pledger.health.deployed.catalogue import Deployment
 from p2pledger.health.deployed.proposals import ContractProposal, ContractPropose
 from p2pledger.health.identity.organisation_proposals import decode_numbers
-from p2pledger.health_wire.contract_api import ROWS_MAX, GetRows
+from p2pledger.health.wire.contract_api import ROWS_MAX, GetRows
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Declined, InvalidInput, ProofError, Refused, Rejected, refusal_of
 from p2pledger.primitives.ids import Height

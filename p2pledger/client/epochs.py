@@ -16,6 +16,7 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.connection import ClientConnection
 from p2pledger.consensus.anchor import Anchor, UnknownValidators
 from p2pledger.consensus.epoch_change import EpochChangeProof, RivalPassage, follow
+from p2pledger.home.files import put_private, read_private
 from p2pledger.moved import names_of
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.primitives.codec import Record, decode, encode
@@ -29,7 +30,6 @@ from p2pledger.primitives.errors import (
     Unavailable,
 )
 from p2pledger.primitives.ids import Epoch
-from p2pledger.storage.files import put_private, read_private
 
 A = TypeVar("A")
 Ask = Callable[[GetPassages], Awaitable[PassagesReply]]
@@ -75,7 +75,7 @@ class Epochs:
 
     def can(self, operation: type[Record]) -> bool:
         """Return whether the newest known protocol version supports this operation."""
-        from p2pledger import rules  # This loads the whole health application.
+        from p2pledger.health import protocol_versions as rules  # This loads the whole health application.
 
         return rules.have(self.charters.newest.rules, operation)
 

@@ -27,7 +27,7 @@ from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.messages import Certificate
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release import release_log
-from p2pledger.health_wire.api import LogReply
+from p2pledger.health.wire.api import LogReply
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError

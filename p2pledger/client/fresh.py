@@ -21,7 +21,7 @@ from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS, reason
 from p2pledger.engine.diagnosis import Check, ProblemKind
 from p2pledger.health import state_keys
-from p2pledger.health_wire.api import BlockReply, CurrentReply, GetBlock, GetCurrent, StateReply
+from p2pledger.health.wire.api import BlockReply, CurrentReply, GetBlock, GetCurrent, StateReply
 from p2pledger.network.status_api import StatusReply
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Unavailable

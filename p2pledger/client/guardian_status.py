@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from p2pledger.health.identity.guardian_state import Guardianship, PatientRecovery, decode_recovery
-from p2pledger.health_wire.api import GuardiansReply
+from p2pledger.health.wire.api import GuardiansReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 

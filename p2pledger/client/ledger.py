@@ -13,7 +13,6 @@ from time import time
 
 from msgspec.structs import replace
 
-from p2pledger import rules
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.call_trials import CallTrials
@@ -30,6 +29,7 @@ from p2pledger.client.validator_addresses import unlisted_validators
 from p2pledger.client.verify import VerifiedLog, check_log_reply, checked_state, proven_line, proven_page, proven_state
 from p2pledger.execution.evidence import RecordedEvidence, decode_caught
 from p2pledger.execution.keys import caught
+from p2pledger.health import protocol_versions as rules
 from p2pledger.health import state_keys
 from p2pledger.health.access.break_glass import EmergencyAccess, decode_emergency_access
 from p2pledger.health.access.log import EMPTY, decode_head
@@ -39,7 +39,7 @@ from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.records.erasure import Erasure, decode_erasure
-from p2pledger.health_wire.api import (
+from p2pledger.health.wire.api import (
     AccountReply,
     BlockReply,
     ConsentsReply,
@@ -67,8 +67,8 @@ from p2pledger.health_wire.api import (
     SharesReply,
     StateReply,
 )
-from p2pledger.health_wire.dry_run_api import JudgeAccess
-from p2pledger.health_wire.patient_api import ConsentStateReply, GetConsentState, GetMergedConsents, MergedConsentsReply
+from p2pledger.health.wire.dry_run_api import JudgeAccess
+from p2pledger.health.wire.patient_api import ConsentStateReply, GetConsentState, GetMergedConsents, MergedConsentsReply
 from p2pledger.moved import names_of
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives.codec import Record

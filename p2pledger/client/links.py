@@ -19,7 +19,7 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, NodeId
 
 if TYPE_CHECKING:
-    from p2pledger.health_wire.api import Question, Reply
+    from p2pledger.health.wire.api import Question, Reply
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from p2pledger.health.access.log import EMPTY, LogLine, decode_head
 from p2pledger.health.key_release import release_log
 from p2pledger.health.key_release.release_log import ReleaseLine
 from p2pledger.health.state_keys import log_head
-from p2pledger.health_wire.api import LogReply
+from p2pledger.health.wire.api import LogReply
 from p2pledger.primitives.errors import InvalidInput, ProofError
 
 L = TypeVar("L", LogLine, ReleaseLine)

@@ -16,7 +16,7 @@ from p2pledger.chain.transaction import Transaction
 from p2pledger.client.links import Node
 from p2pledger.client.nonce_proofs import NonceProofs, Verdict
 from p2pledger.client.requests import FAULTS, Asker
-from p2pledger.health_wire.api import AccountReply, GetAccount
+from p2pledger.health.wire.api import AccountReply, GetAccount
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Nonce

@@ -14,8 +14,8 @@ from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.health.enrolment.policy import decode_policy
 from p2pledger.health.enrolment.status import NO_STATUS, HistoryEntry, PatientStatus, decode_entry, decode_status
 from p2pledger.health.policies.conditions import decode_conditions
-from p2pledger.health_wire.api import ConsentsReply, GetConsents
-from p2pledger.health_wire.patient_api import (
+from p2pledger.health.wire.api import ConsentsReply, GetConsents
+from p2pledger.health.wire.patient_api import (
     ConsentStateReply,
     GetConsentState,
     GetMergedConsents,

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from p2pledger import rules
 from p2pledger.client.contracts import fetch_deployment
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.health import protocol_versions as rules
 from p2pledger.health import state_keys
 from p2pledger.health.access.policy_notes import PolicyVerdict
 from p2pledger.health.deployed import catalogue, keys

@@ -23,9 +23,9 @@ from p2pledger.health.identity.directory import OrganisationRegister
 from p2pledger.health.identity.membership import OrganisationRekey, OrganisationResume, OrganisationSuspend
 from p2pledger.health.identity.organisation_proposals import Action, OrganisationProposal
 from p2pledger.health.key_release.lost_shares import LostShares
+from p2pledger.health.protocol_versions import two
+from p2pledger.health.protocol_versions.two import PERIODS
 from p2pledger.health.threshold_key.share_reports import FROM_VERSION
-from p2pledger.rules import two
-from p2pledger.rules.two import PERIODS
 
 
 def open_proposals(found: Membership, time_ms: int, short: Mapping[int, str] | None = None) -> list[dict[str, Any]]:

@@ -11,7 +11,7 @@ from p2pledger.client.epochs import Epochs, epoch_fetcher_for
 from p2pledger.client.ledger import Receipt
 from p2pledger.client.links import Node
 from p2pledger.consensus.anchor import check_receipt
-from p2pledger.health_wire.api import AwaitReceipt, Failure, ReceiptReply
+from p2pledger.health.wire.api import AwaitReceipt, Failure, ReceiptReply
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Nonce

@@ -23,7 +23,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofErro
 from p2pledger.primitives.ids import AccountKey
 
 if TYPE_CHECKING:
-    from p2pledger.health_wire.api import Question, Reply
+    from p2pledger.health.wire.api import Question, Reply
 
 R = TypeVar("R")
 A = TypeVar("A")

@@ -14,7 +14,7 @@ from p2pledger.client.requests import FAULTS
 from p2pledger.client.verify import Trusted, check_epoch_is_current, check_final, check_value, state_root_at
 from p2pledger.contracts.listing import Listing, Row
 from p2pledger.health.deployed import keys
-from p2pledger.health_wire.contract_api import GetRows, RowsReply
+from p2pledger.health.wire.contract_api import GetRows, RowsReply
 from p2pledger.primitives.errors import ProofError, Unavailable
 from p2pledger.primitives.ids import Height
 

@@ -26,7 +26,7 @@ from p2pledger.primitives.ids import ChainId, NodeId
 
 if TYPE_CHECKING:
     from p2pledger.client.links import Node
-    from p2pledger.health_wire.api import Question, Reply
+    from p2pledger.health.wire.api import Question, Reply
 
 _CALLS_MAX = 192
 """Concurrent calls on one connection before another is opened. Nodes stop reading at 256."""

@@ -11,7 +11,7 @@ from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
 from p2pledger.health.key_release.share_census import ShareCount
 from p2pledger.health.threshold_key.share_reports import FROM_VERSION
-from p2pledger.health_wire.share_api import CountShares, ShareCountsReply
+from p2pledger.health.wire.share_api import CountShares, ShareCountsReply
 from p2pledger.network.status_api import ConditionReply
 from p2pledger.primitives.ids import NodeId
 

@@ -11,7 +11,7 @@ from p2pledger.client.links import Node
 from p2pledger.client.plurals import counted
 from p2pledger.client.verify import Trusted, charters_of
 from p2pledger.health.key_release.recovery_release import ShareRequest
-from p2pledger.health_wire.api import SharesReply
+from p2pledger.health.wire.api import SharesReply
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, PeerFault, ProofError, Unavailable
 

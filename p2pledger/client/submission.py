@@ -30,7 +30,7 @@ from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.transaction_time import ChainTime
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence, check_receipt
 from p2pledger.health.deployed.calls import ContractCall
-from p2pledger.health_wire.api import Accepted, AccountReply, AwaitReceipt, GetAccount, ReceiptReply, Submit
+from p2pledger.health.wire.api import Accepted, AccountReply, AwaitReceipt, GetAccount, ReceiptReply, Submit
 from p2pledger.network.tracing import call_span
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record

@@ -11,10 +11,10 @@ from p2pledger.health.identity.guardian_state import decode_recovery
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposits import DepositTable, decode_table
 from p2pledger.health.key_release.release_receipts import decode_reported
+from p2pledger.health.threshold.dkg import Ceremony, CeremonyId, Phase
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey, decode_active_key, decode_ceremony
 from p2pledger.primitives.errors import Code, Unavailable
-from p2pledger.threshold.dkg import Ceremony, CeremonyId, Phase
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS, Asker
 from p2pledger.client.verify import check_final
 from p2pledger.consensus.anchor import Anchor
-from p2pledger.health_wire.api import BlockReply, GetBlock
+from p2pledger.health.wire.api import BlockReply, GetBlock
 from p2pledger.network.status_api import GetStatus, StatusReply
 from p2pledger.primitives.errors import ProofError
 

@@ -21,7 +21,7 @@ from p2pledger.client.requests import FAULTS, Asker
 from p2pledger.client.verify import proven_state
 from p2pledger.execution import keys
 from p2pledger.execution.addresses import AddressesPublish, decode_publication
-from p2pledger.health_wire.api import GetState, StateReply
+from p2pledger.health.wire.api import GetState, StateReply
 from p2pledger.network.status_api import AddressesReply, GetAddresses, GetStatus, StatusReply
 from p2pledger.primitives.ids import NodeId
 

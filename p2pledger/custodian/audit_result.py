@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from p2pledger.custodian.file_import import read_old, remove_files
-from p2pledger.store.store import Store
-from p2pledger.vault.replicas import Finding
+from p2pledger.records.objects.replicas import Finding
+from p2pledger.service.database.store import Store
 
 TABLE = "last vault audit"
 

@@ -1,4 +1,4 @@
-"""The client with which gateways call a custodian service on its vault port (see `vault/custodian_wire.py`)."""
+"""The client with which gateways call a custodian service on its vault port (see `records/wire/custodian_wire.py`)."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -12,16 +12,16 @@ from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Cons
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.health_wire.api import LogReply, Question, Reply
-from p2pledger.health_wire.dry_run_api import FORESEE_MAX, CheckPolicies, PoliciesReply, PolicyCheck
+from p2pledger.health.wire.api import LogReply, Question, Reply
+from p2pledger.health.wire.dry_run_api import FORESEE_MAX, CheckPolicies, PoliciesReply, PolicyCheck
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Shape, decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId, Millis, Nonce, Signature
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import (
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.custodian_wire import (
     HANDLES_MAX,
     AccessReply,
     AllowedPart,
@@ -88,7 +88,7 @@ from p2pledger.vault.custodian_wire import (
     TakenReply,
     VersionsReply,
 )
-from p2pledger.vault.details_wire import (
+from p2pledger.records.wire.details_wire import (
     AccessDetail,
     DetailGap,
     DetailsReply,
@@ -98,8 +98,8 @@ from p2pledger.vault.details_wire import (
     ListGaps,
     ListRemainingLines,
 )
-from p2pledger.vault.discovery_wire import BirthDate, GetBirthDate
-from p2pledger.vault.enrolment_wire import (
+from p2pledger.records.wire.discovery_wire import BirthDate, GetBirthDate
+from p2pledger.records.wire.enrolment_wire import (
     ENTRIES_MAX,
     WAIT_MS_MAX,
     ConsentsDescription,
@@ -123,7 +123,7 @@ from p2pledger.vault.enrolment_wire import (
     detailed_entry,
     plain_entry,
 )
-from p2pledger.vault.judge_wire import (
+from p2pledger.records.wire.judge_wire import (
     ChartNames,
     CopyReply,
     DescribeCopy,
@@ -138,8 +138,8 @@ from p2pledger.vault.judge_wire import (
     ProxyFound,
     ServerPatients,
 )
-from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.vault.search_wire import (
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.records.wire.search_wire import (
     AskOwnKeys,
     FetchWithKeys,
     FilterRecords,
@@ -149,7 +149,7 @@ from p2pledger.vault.search_wire import (
     SearchReply,
     SearchRequest,
 )
-from p2pledger.vault.staff_wire import (
+from p2pledger.records.wire.staff_wire import (
     DescribeStaff,
     GetStaffRevision,
     StaffReply,
@@ -157,7 +157,7 @@ from p2pledger.vault.staff_wire import (
     StaffRequest,
     StaffRevision,
 )
-from p2pledger.vault.wire import Done
+from p2pledger.records.wire.wire import Done
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import PersonKeys
 

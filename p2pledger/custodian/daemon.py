@@ -1,7 +1,7 @@
 """The vault service process, and the configuration of a home's vault and its replicas.
 
 The service is a separate process, so that its I/O cannot delay votes. Any number can run on several machines
-(`service_folder.py`). It checks with its own node before serving anything to a reader.
+(`custodian/two_machines/service_folder.py`). It checks with its own node before serving anything to a reader.
 """
 
 import json
@@ -26,62 +26,56 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.fresh import fresh_checkpoint
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.erasure_recheck import ErasureRepeater
-from p2pledger.custodian.erasure_service import ERASE_EVERY_S, Eraser
+from p2pledger.custodian.access_log.scopes import AccessScopes
+from p2pledger.custodian.backup.restore_comparison import RestoreWatcher, wait_for_fresh_state
+from p2pledger.custodian.erasure.rechecks import ErasureRepeater
+from p2pledger.custodian.erasure.service import ERASE_EVERY_S, Eraser
+from p2pledger.custodian.failover.failover import FailoverReplica
+from p2pledger.custodian.failover.replica_handover import FailoverUpdater
 from p2pledger.custodian.home_state import home_state
-from p2pledger.custodian.index_keeper import IndexKeeper
-from p2pledger.custodian.machines import require_same_records
+from p2pledger.custodian.naming.naming import check_at_start
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.people.naming import check_at_start
-from p2pledger.custodian.people.survey import SURVEY_EVERY_S, survey
-from p2pledger.custodian.restore_comparison import RestoreWatcher, wait_for_fresh_state
-from p2pledger.custodian.role_limits import RoleLimitTable, store_role_limits
-from p2pledger.custodian.service.access_scopes import AccessScopes
+from p2pledger.custodian.patients.link_lookups import FollowLinks, LinkLookups
+from p2pledger.custodian.patients.survey import SURVEY_EVERY_S, survey
+from p2pledger.custodian.reads.index_keeper import IndexKeeper
+from p2pledger.custodian.reads.withheld import WithheldRows
 from p2pledger.custodian.service.database import custodian_of, office_location, open_stand_in, open_tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.failover import FailoverReplica
-from p2pledger.custodian.service.link_lookups import FollowLinks, LinkLookups
-from p2pledger.custodian.service.replica_handover import FailoverUpdater
 from p2pledger.custodian.service.request_rules import is_answered_in_outages
-from p2pledger.custodian.upkeep import StoreFacts, Upkeep
-from p2pledger.custodian.withheld import WithheldRows
+from p2pledger.custodian.staff.console_key import console_key
+from p2pledger.custodian.two_machines.machines import require_same_records
+from p2pledger.custodian.two_machines.upkeep import StoreFacts, Upkeep
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import IntegrityAlert
+from p2pledger.home.address_book import read_address_book
+from p2pledger.home.config import UNLISTED, Address, Config
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock, holder_of
 from p2pledger.network.port import ClientCounters
-from p2pledger.node.config import UNLISTED, Address, Config
 from p2pledger.node.home.damage import GLANCE_S, require_sound_state
 from p2pledger.node.home.disk_space import has_room
-from p2pledger.node.home.home import Home
-from p2pledger.node.process import connections_that_fit
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Refused, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, NodeId
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.records.batch_index import IndexSettings
 from p2pledger.records.integrity import alert
+from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.records.objects.copies import Copies
+from p2pledger.records.objects.objects import CorruptObject, ObjectStore, is_content
+from p2pledger.records.objects.replicas import Replicas
+from p2pledger.records.objects.volumes import mark_volumes, open_store
 from p2pledger.records.own_records import OwnRecords
 from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.records.vault_service import RecordService
-from p2pledger.records.withheld import WithheldFile
-from p2pledger.service.jobs import repeat
-from p2pledger.service.runner import OpsPort, Runner, Serve, Service
-from p2pledger.storage.address_book import read_address_book
-from p2pledger.storage.home_lock import exclusive_lock, holder_of
-from p2pledger.store.errors import StoreUnreachable
-from p2pledger.vault.bucket import BucketStore
-from p2pledger.vault.connection import VaultAddress, VaultConnection, open_vault
-from p2pledger.vault.copies import Copies
-from p2pledger.vault.custodian_wire import CustodianRequest
-from p2pledger.vault.objects import CorruptObject, ObjectStore, is_content
-from p2pledger.vault.patient_wire import FetchOwn
-from p2pledger.vault.privacy_wire import AccessScope
-from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.service import Caller, settings_for, vault_port
-from p2pledger.vault.volumes import mark_volumes, open_store
-from p2pledger.vault.wire import (
+from p2pledger.records.wire.connection import VaultAddress, VaultConnection, open_vault
+from p2pledger.records.wire.custodian_wire import CustodianRequest
+from p2pledger.records.wire.patient_wire import FetchOwn
+from p2pledger.records.wire.privacy_wire import AccessScope
+from p2pledger.records.wire.service import Caller, settings_for, vault_port
+from p2pledger.records.wire.wire import (
     Answer,
     AskStandIn,
     Briefing,
@@ -92,6 +86,12 @@ from p2pledger.vault.wire import (
     RecordsReply,
     StandInTerms,
 )
+from p2pledger.records.withheld import WithheldFile
+from p2pledger.service.database.errors import StoreUnreachable
+from p2pledger.service.jobs import repeat
+from p2pledger.service.process import connections_that_fit
+from p2pledger.service.role_limits import RoleLimitTable, store_role_limits
+from p2pledger.service.runner import OpsPort, Runner, Serve, Service
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
 
 _BOOK_EVERY_S = 0.5

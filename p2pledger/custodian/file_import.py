@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from p2pledger.home.files import sync_folder
 from p2pledger.primitives.errors import StoreError
-from p2pledger.storage.files import sync_folder
-from p2pledger.store.rows import Rows
-from p2pledger.store.store import Store
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
 
 _FILES_AT_ONCE = 100
 

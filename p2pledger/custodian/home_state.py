@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from threading import Lock
 
-from p2pledger.node.home.home import Home
-from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore, height_of_store
+from p2pledger.home.home import Home
+from p2pledger.node.storage.state_store import LmdbStateSnapshot, LmdbStateStore, height_of_store
 
 _OPEN = Lock()
 """LMDB lets a process open a store only once at a time, and the vault service has several tasks that read it."""

@@ -5,12 +5,19 @@ from dataclasses import dataclass, replace
 
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, label_names, label_path
-from p2pledger.custodian.operator_files import read_file
-from p2pledger.custodian.role_limits import RoleLimitTable, stored_role_limits
 from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.two_machines.operator_files import read_file
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, Unavailable
-from p2pledger.vault.rules_wire import PART_BYTES, GetLabelFile, LabelFilePart, RulesAnswer, RulesReply, RulesRequest
+from p2pledger.records.wire.rules_wire import (
+    PART_BYTES,
+    GetLabelFile,
+    LabelFilePart,
+    RulesAnswer,
+    RulesReply,
+    RulesRequest,
+)
+from p2pledger.service.role_limits import RoleLimitTable, stored_role_limits
 
 _DEFAULT = LabellingPolicy()
 _SETTINGS = ("is_wide", "restricts_unexamined", "unclassified_percent_max")

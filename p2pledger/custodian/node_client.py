@@ -15,27 +15,27 @@ import trio
 from p2pledger.chain.address_book import AddressBook
 from p2pledger.client.discovery import fetch_address_book
 from p2pledger.client.epochs import Epochs
-from p2pledger.client.lane_locks import hold_lane
 from p2pledger.client.links import Links
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.client.node_watch import NodeWatch
 from p2pledger.client.nonces import Lane
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.validator_addresses import with_published_validators
-from p2pledger.custodian.account_key import SharedKey, fetch_key, key_in_folder
 from p2pledger.custodian.service.database import Tables, custodian_of, open_tables
 from p2pledger.custodian.trusted_ledger import TrustedLedger
+from p2pledger.custodian.two_machines.account_key import SharedKey, fetch_key, key_in_folder
 from p2pledger.execution.addresses import AddressesPublish
 from p2pledger.health.key_release.policy import ReleaseRequest
-from p2pledger.health_wire.api import Judge, JudgeReply, Question
-from p2pledger.judge.node_feeds import Connections
-from p2pledger.judge.state_copy import FOLDER, StateCopy, copy_keys
-from p2pledger.node.home.home import Home
+from p2pledger.health.wire.api import Judge, JudgeReply, Question
+from p2pledger.home.address_book import update_address_book
+from p2pledger.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ConfigError, P2PLedgerError, PeerFault, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.storage.address_book import update_address_book
-from p2pledger.store.keys import StoreKeys
+from p2pledger.records.judge.node_feeds import Connections
+from p2pledger.records.judge.state_copy import FOLDER, StateCopy, copy_keys
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.lane_locks import hold_lane
 
 R = TypeVar("R")
 JUDGE_S_MAX = 10.0

@@ -3,14 +3,16 @@
 Each owner also imports its own files whenever it finds some, because a restored backup or a handover may bring them.
 """
 
-from p2pledger.custodian import audit_result, erasure_rows, machines
+from p2pledger.custodian import audit_result
 from p2pledger.custodian.emergency import old_folder
-from p2pledger.custodian.guardian_copies import GuardianCopies
+from p2pledger.custodian.erasure import rows as erasure_rows
+from p2pledger.custodian.reads.withheld import WithheldRows
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.withheld import WithheldRows
-from p2pledger.node.home.home import Home
+from p2pledger.custodian.two_machines import machines
+from p2pledger.custodian.wallet_recovery.guardian_copies import GuardianCopies
+from p2pledger.home.home import Home
 from p2pledger.records.withheld import WithheldFile
-from p2pledger.store import change_log
+from p2pledger.service.database import change_log
 
 
 def import_old_files(home: Home, tables: Tables) -> None:

@@ -20,14 +20,14 @@ from p2pledger.client.nonces import Lane
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.submission import Settled
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.health_wire.api import BlockReply, GetBlock, LineReply, LogReply, Question
-from p2pledger.health_wire.patient_api import MergedConsentsReply
-from p2pledger.judge.node_feeds import Connections
-from p2pledger.judge.state_copy import StateCopy
+from p2pledger.health.wire.api import BlockReply, GetBlock, LineReply, LogReply, Question
+from p2pledger.health.wire.patient_api import MergedConsentsReply
 from p2pledger.network.status_api import StatusReply
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected, Unavailable
+from p2pledger.records.judge.node_feeds import Connections
+from p2pledger.records.judge.state_copy import StateCopy
 
 R = TypeVar("R")
 OWN_NODE_S = 1.5

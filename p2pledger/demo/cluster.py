@@ -27,10 +27,11 @@ from p2pledger import NATIVE
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node as NodeAddress
+from p2pledger.home.config import ENV_PREFIX
+from p2pledger.home.home import Home, load_founding
+from p2pledger.home.layout import Layout
 from p2pledger.node.application import absolute
-from p2pledger.node.config import ENV_PREFIX
 from p2pledger.node.genesis.ceremony import CreatedMember, create_consortium, default_members, render_config
-from p2pledger.node.home.home import Home, Layout, load_founding
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailable
 from p2pledger.wallet.keyring import OrganisationWallet
 

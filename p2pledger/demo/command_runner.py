@@ -12,8 +12,8 @@ from rich.markup import escape
 
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.narrator import DemoFailed, Narrator
+from p2pledger.home.files import make_private_folder
 from p2pledger.primitives.errors import Code
-from p2pledger.storage.files import make_private_folder
 
 OK, REFUSED, UNPROVEN = 0, 4, 5
 """Exit statuses of the `p2pledger` command."""

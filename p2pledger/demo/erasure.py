@@ -6,8 +6,8 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.custodian.backup import Backups
-from p2pledger.custodian.erasure import (
+from p2pledger.custodian.backup.vault import Backups
+from p2pledger.custodian.erasure.steps import (
     EraseLetter,
     ErasureContext,
     ErasureFiles,

@@ -12,7 +12,7 @@ from rich.console import Console
 
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
-from p2pledger.custodian.service.complaints import Complaints
+from p2pledger.custodian.patient_rights.complaints import Complaints
 from p2pledger.demo.controls import DemoControls
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.narrator import Narrator
@@ -26,8 +26,8 @@ from p2pledger.portal.app import portal_app
 from p2pledger.portal.names import read_names
 from p2pledger.portal.network.api import TIMEOUTS, DescribeProposals, NetworkApi
 from p2pledger.portal.servers import PortalServers
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.privacy_wire import Complaint, LineRef
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.privacy_wire import Complaint, LineRef
 from p2pledger.wallet.keyring import Wallet
 
 PATIENT_NUMBERS = {B: patients.SHARED_AT_LAKESIDE, A: patients.SHARED_AT_CITY}

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from starlette.applications import Starlette
 
 from p2pledger.client.ledger import open_ledger
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import open_tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.participants import MEMBERS, PATIENCE_S, A, B, now_ms
@@ -32,11 +32,11 @@ from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import run
 from p2pledger.gateway.sources.remote import RemoteGateway
 from p2pledger.gateway.wiring import GatewaySetup, open_custodian_client, store_consent_cards
-from p2pledger.http.server import serve_at
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.vault.connection import VaultAddress
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.service.http.server import serve_at
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
 from p2pledger.wallet.keyring import Wallet
 

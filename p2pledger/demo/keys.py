@@ -12,14 +12,14 @@ from p2pledger.demo.participants import AGENCY, PATIENCE_S, A, DemoStage
 from p2pledger.demo.search import files_with, memory_has
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.commitments import RecordRef, commit
+from p2pledger.health.threshold.capsule import Label, check_capsule, open_capsule
+from p2pledger.health.threshold.group import Scalar, as_scalar, base_times, times
+from p2pledger.health.threshold.shamir import combine, combine_points
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.moved import names_of
+from p2pledger.node.storage.share_files import ShareFiles
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.manifest import SealedRecord, open_record, open_with_key
-from p2pledger.storage.share_files import ShareFiles
-from p2pledger.threshold.capsule import Label, check_capsule, open_capsule
-from p2pledger.threshold.group import Scalar, as_scalar, base_times, times
-from p2pledger.threshold.shamir import combine, combine_points
 
 NEEDED = 3
 """The number of key shares needed to decrypt a record: t = n − f, with four validators."""

@@ -3,7 +3,6 @@
 import secrets
 from contextlib import AsyncExitStack
 
-from p2pledger.audit import words
 from p2pledger.client.policies import refusal_of
 from p2pledger.contracts.parser import translate
 from p2pledger.demo.participants import AGENCY, INSURER, A, B, DemoStage, client_of, now_ms
@@ -12,6 +11,7 @@ from p2pledger.health.deployed.changes import ContractChanged, Deploy
 from p2pledger.health.deployed.proposals import ContractPropose
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
+from p2pledger.records.audit import words
 from p2pledger.wallet.consents import decision_of, events_of, grant_consent, request_access
 
 IMPORTS = "from p2pledger.contracts import Access, holds, require\n"

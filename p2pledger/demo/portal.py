@@ -2,10 +2,9 @@
 
 from contextlib import AsyncExitStack
 
-from p2pledger.audit.disclosures import AccessStatement
-from p2pledger.custodian.erasure import EraseLetter
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.custodian.service.erasure_letters import ErasureLetters
+from p2pledger.custodian.emergency.reasons import EmergencyReasons
+from p2pledger.custodian.erasure.letters import ErasureLetters
+from p2pledger.custodian.erasure.steps import EraseLetter
 from p2pledger.demo.participants import DemoStage, client_of, enter, now_ms
 from p2pledger.demo.staff import tables_of
 from p2pledger.health.identity.credentials import Group
@@ -13,6 +12,7 @@ from p2pledger.portal.names import sign_names
 from p2pledger.portal.reasons import reason_file
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import Manifest, compartments_of
 from p2pledger.records.reader import OwnVault, ask_for, read_records

@@ -19,11 +19,12 @@ from p2pledger.demo.forgery import forgeries
 from p2pledger.demo.load import quantile_ms
 from p2pledger.demo.participants import MEMBERS, A, DemoStage, client_of
 from p2pledger.demo.store_inspection import StoppedNodeStores, open_stopped_node
+from p2pledger.home.home import Home, load_seed
+from p2pledger.home.layout import Layout
 from p2pledger.moved import names_of
-from p2pledger.node.home.home import Home, Layout, load_seed
+from p2pledger.node.storage.release_entries import ReleaseLog
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
-from p2pledger.storage.release_entries import ReleaseLog
 
 UNPROVEN = 5
 """The exit status for a proof that does not verify."""

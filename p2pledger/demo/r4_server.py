@@ -20,12 +20,12 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.spans import ExtractedResource, extract_bundle
-from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.search.matching import LocalSearch
-from p2pledger.http.errors import RequestError
-from p2pledger.http.server import serve_at
+from p2pledger.health.fhir.resources import local_id
+from p2pledger.health.fhir.spans import ExtractedResource, extract_bundle
+from p2pledger.health.fhir.subjects import subjects_of
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.server import serve_at
 
 BASE = "/fhir"
 CONTROLS = ("_count", "_start", "_total")

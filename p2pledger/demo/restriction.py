@@ -5,7 +5,6 @@ from contextlib import AsyncExitStack
 
 from msgspec.structs import replace
 
-from p2pledger.audit import words
 from p2pledger.client.ledger import open_ledger
 from p2pledger.demo.participants import B, DemoStage, client_of, enter, now_ms
 from p2pledger.health.consent.contracts import PolicyException
@@ -13,6 +12,7 @@ from p2pledger.health.enrolment.paper import PaperConsent
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
+from p2pledger.records.audit import words
 from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.claims import claim_record
 from p2pledger.wallet.consent_client import grant_operations

@@ -12,11 +12,11 @@ import trio
 
 from p2pledger.custodian.daemon import instance_file
 from p2pledger.demo.cluster import POLL_S, READY_S_MAX, Cluster, ProcessFailed
+from p2pledger.home.config import ENV_PREFIX
+from p2pledger.home.layout import Layout
 from p2pledger.moved import names_of
-from p2pledger.node.config import ENV_PREFIX
-from p2pledger.node.home.home import Layout
 from p2pledger.primitives.ids import NodeId
-from p2pledger.vault.connection import VaultAddress
+from p2pledger.records.wire.connection import VaultAddress
 
 
 @dataclass(frozen=True, slots=True)

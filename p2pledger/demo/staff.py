@@ -2,7 +2,7 @@
 
 from contextlib import AsyncExitStack
 
-from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.service.database import Tables, open_tables
 from p2pledger.demo.participants import DemoStage, client_of, now_ms
 from p2pledger.primitives.durations import DAY_MS

@@ -17,18 +17,18 @@ from p2pledger.consensus.journal import BlockRecord, JournalRecord, LockRecord, 
 from p2pledger.consensus.messages import Commit
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.node.application import rules_of
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
+from p2pledger.node.storage.ledger import BLOCKS, JOURNAL, LmdbLedgerStore, last_height
+from p2pledger.node.storage.memory import MemoryStateStore
+from p2pledger.node.storage.state_store import LmdbStateStore
+from p2pledger.node.storage.write_ahead_log import reading_with_log
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BlockHash, Height, View
 from p2pledger.primitives.merkle import root_of_hashes
 from p2pledger.state.view import StateView
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.ledger import BLOCKS, JOURNAL, LmdbLedgerStore, last_height
-from p2pledger.storage.memory import MemoryStateStore
-from p2pledger.storage.state_store import LmdbStateStore
-from p2pledger.storage.write_ahead_log import reading_with_log
 
 
 class StoppedNodeStores:

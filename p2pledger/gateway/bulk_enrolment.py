@@ -12,17 +12,17 @@ from pathlib import Path
 import msgspec
 import trio
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.imported import is_first_import, read_old_file, remove_imported
 from p2pledger.gateway.people.enrolment import UpstreamPatients, entry_of, has_ignored_links, is_fhir_id
 from p2pledger.gateway.people.patient_lists import AllPatients, PatientList, PatientPage
 from p2pledger.gateway.upstream.charts import fetch_by_id
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, Unavailable
 from p2pledger.records.vault import Progress
-from p2pledger.store.errors import LockBusy
-from p2pledger.store.store import Store
-from p2pledger.vault.enrolment_wire import ENTRIES_MAX, EnrolledPatient, PatientEntry, detailed_entry
+from p2pledger.records.wire.enrolment_wire import ENTRIES_MAX, EnrolledPatient, PatientEntry, detailed_entry
+from p2pledger.service.database.errors import LockBusy
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import RequestError
 
 _TABLE, _ROW = "positions", b"bulk enrolment"
 _BATCH = 2_000

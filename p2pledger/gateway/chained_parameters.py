@@ -6,7 +6,7 @@ from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.definitions import PARAMETERS, as_filter, has_valid_modifier
 from p2pledger.gateway.search.joins import Criteria, Join, SortKey
 from p2pledger.gateway.search.matching import can_evaluate
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.service.http.errors import Fault, RequestError
 
 JOINS_MAX, DEPTH_MAX = 10, 4
 """The most chained parameters in one search, and the most references that one of them follows."""

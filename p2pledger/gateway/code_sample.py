@@ -18,9 +18,9 @@ from p2pledger.gateway.hospital_rules import HOME_LABELS
 from p2pledger.gateway.search.definitions import patient_filter
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.wiring import GatewaySetup
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
-from p2pledger.store.checks import StoreFinding
+from p2pledger.service.database.checks import StoreFinding
+from p2pledger.service.http.errors import RequestError
 
 _MAIN_TYPES = ("Condition", "MedicationRequest", "Observation")
 _TYPES = (

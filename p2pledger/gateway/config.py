@@ -10,19 +10,19 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Meta
 
-from p2pledger.custodian.role_limits import RoleLimitsSection, RoleLimitTable
 from p2pledger.gateway.r4 import DELETABLE, MAINTAINABLE, OVERLAY
 from p2pledger.gateway.upstream.traits import ServerSection
 from p2pledger.health.vocabulary import Role
-from p2pledger.http.auth.settings import TokensSection
+from p2pledger.home.config import CONFIG_BYTES_MAX, Address, read_toml
+from p2pledger.home.files import read_bounded
+from p2pledger.home.settings_editor import put_setting
+from p2pledger.home.store_settings import StoreSection
 from p2pledger.moved import names_of
 from p2pledger.network.outgoing_settings import OutgoingSection
-from p2pledger.node.config import CONFIG_BYTES_MAX, Address, read_toml
-from p2pledger.node.home.home import read_bounded
-from p2pledger.node.settings_editor import put_setting
 from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.service.http.auth.settings import TokensSection
 from p2pledger.service.register import Listing
-from p2pledger.store.settings import StoreSection
+from p2pledger.service.role_limits import RoleLimitsSection, RoleLimitTable
 
 FILE = "gateway.toml"
 _STORE_VARIABLES = "P2PLEDGER_GATEWAY_STORE_"

@@ -3,7 +3,6 @@
 A resource that a caller must not learn about gets the same error as a missing one.
 """
 
-from p2pledger.http.errors import BUSY, Fault, RequestError
 from p2pledger.primitives.errors import (
     Code,
     InvalidInput,
@@ -15,7 +14,8 @@ from p2pledger.primitives.errors import (
     Unavailable,
 )
 from p2pledger.records.reader import KeysUnavailable
-from p2pledger.store.errors import LockBusy
+from p2pledger.service.database.errors import LockBusy
+from p2pledger.service.http.errors import BUSY, Fault, RequestError
 
 NOT_FOUND = Fault(404, "not-found", "There is no such resource, or you may not see it.")
 DENIED = Fault(403, "forbidden", "No consent allows you to see anything of this patient for this purpose.")

@@ -15,7 +15,7 @@ from p2pledger.gateway.code_sample import LabelCheck, inheritance_remarks
 from p2pledger.gateway.health import check_running
 from p2pledger.gateway.store import gateway_stores
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway
-from p2pledger.store.checks import StoreFinding, StoreReport, examine
+from p2pledger.service.database.checks import StoreFinding, StoreReport, examine
 
 
 def checks_route(setup: GatewaySetup, running: RunningGateway) -> Route:

@@ -7,9 +7,10 @@ from pathlib import Path
 
 from p2pledger.gateway.config import FILE, parse_value, validate_config
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys, create_secret
-from p2pledger.node.config import read_toml
-from p2pledger.node.home.home import load_seed, write_new
-from p2pledger.node.settings_editor import store_setting, with_setting
+from p2pledger.home.config import read_toml
+from p2pledger.home.files import write_new
+from p2pledger.home.home import load_seed
+from p2pledger.home.settings_editor import store_setting, with_setting
 from p2pledger.primitives.ids import AccountKey
 
 GENESIS, STAFF, LABELS = "genesis", "staff.secret", "labels"

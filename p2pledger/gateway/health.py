@@ -37,15 +37,15 @@ from p2pledger.gateway.wiring import (
 )
 from p2pledger.gateway.worker_metrics import CombinedMetrics
 from p2pledger.gateway.workers import Workers
-from p2pledger.http.client import get
-from p2pledger.http.errors import FHIR_JSON, RequestError
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import P2PLedgerError
-from p2pledger.store.store import Store
-from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
-from p2pledger.vault.staff_wire import StaffReport
-from p2pledger.vault.wire import AskStandIn
+from p2pledger.records.wire.connection import VaultAddress, open_vault
+from p2pledger.records.wire.custodian_wire import AllowedReply, ListAllowed
+from p2pledger.records.wire.staff_wire import StaffReport
+from p2pledger.records.wire.wire import AskStandIn
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.client import get
+from p2pledger.service.http.errors import FHIR_JSON, RequestError
 
 _CHART_S, _WORKER_S = 60.0, 20.0
 _NOBODY = "p2pledger-check"

@@ -19,9 +19,9 @@ import trio
 from cachetools import LRUCache
 
 from p2pledger.gateway.errors import NO_STORE
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import RequestError
 
 Key: TypeAlias = tuple[str, ...]
 Hint: TypeAlias = tuple[str, ...]

@@ -12,8 +12,8 @@ import trio
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.hospital_rules import Rules, combined_labels
 from p2pledger.custodian.ingest.labelling import PROGRAM_FILE, LabellingPolicy
-from p2pledger.custodian.role_limits import RoleLimits, RoleLimitTable
 from p2pledger.health.vocabulary import Role
+from p2pledger.home.files import put_private
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import (
@@ -25,8 +25,8 @@ from p2pledger.primitives.errors import (
     StoreError,
     Unavailable,
 )
-from p2pledger.storage.files import put_private
-from p2pledger.vault.rules_wire import PART_BYTES, DescribeRules, GetLabelFile, LabelFilePart, RulesReply
+from p2pledger.records.wire.rules_wire import PART_BYTES, DescribeRules, GetLabelFile, LabelFilePart, RulesReply
+from p2pledger.service.role_limits import RoleLimits, RoleLimitTable
 
 FOLLOW_EVERY_S = 5.0
 HOME_LABELS = Path("HOME/labels")

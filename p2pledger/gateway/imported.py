@@ -10,9 +10,9 @@ from typing import TypeVar
 
 import msgspec
 
-from p2pledger.node.home.home import read_bounded
+from p2pledger.home.files import read_bounded
 from p2pledger.primitives.errors import InvalidInput, StoreError
-from p2pledger.store.rows import Rows
+from p2pledger.service.database.rows import Rows
 
 T = TypeVar("T")
 _TABLE = "imported files"

@@ -19,8 +19,8 @@ from p2pledger.gateway.people.changed_links import import_sweep_position
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.stores import RETRY_S, Stores
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.errors import StoreUnavailable
-from p2pledger.store.store import Store
+from p2pledger.service.database.errors import StoreUnavailable
+from p2pledger.service.database.store import Store
 
 _IMPORTERS: Sequence[Callable[[Path, Store, StaffKeys], None]] = (
     import_journals,  # This comes first, because it notices an earlier release that is still running.

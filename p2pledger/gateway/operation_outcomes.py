@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterable, Mapping, Sequence
 
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.spans import ExtractedResource
 
 
 def issues_of(warnings: Iterable[str], code: str = "incomplete") -> list[dict[str, object]]:

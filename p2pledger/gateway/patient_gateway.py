@@ -47,16 +47,16 @@ from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.stored import ReadOnly
 from p2pledger.health.consent.evaluator import Reader
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import BAD_TOKEN, RequestError
+from p2pledger.home.files import make_folder
+from p2pledger.home.store_settings import Location
 from p2pledger.moved import names_of
-from p2pledger.storage.files import make_folder
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import BAD_TOKEN, RequestError
 from p2pledger.wallet.keyring import PersonKeys
 
 _TOKEN_S = 3600.0

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypeAlias
 
 from p2pledger import __version__
-from p2pledger.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
 from p2pledger.gateway.search.definitions import MHD_PARAMETERS, PARAMETERS
 from p2pledger.gateway.search.matching import can_evaluate
+from p2pledger.health.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
 from p2pledger.moved import names_of
 
 Interaction: TypeAlias = Literal[

@@ -14,8 +14,8 @@ from p2pledger.gateway.r4 import Interaction, Interface
 from p2pledger.gateway.search.definitions import PARAMETERS, as_filter, has_valid_modifier
 from p2pledger.gateway.search.paging import PAGE, PAGE_MAX
 from p2pledger.gateway.search.subsets import subset_in
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.moved import names_of
+from p2pledger.service.http.errors import Fault, RequestError
 
 _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _OPAQUE = frozenset({"_filter", "_text", "_content", "_query"})

@@ -10,7 +10,6 @@ import structlog
 import trio
 from anycorn.config import Config as ServerConfig
 
-from p2pledger.client.lane_locks import hold_lane
 from p2pledger.client.node_watch import NodeWatch
 from p2pledger.gateway.api.affinity import Affinity
 from p2pledger.gateway.api.cors import CrossOrigin
@@ -28,13 +27,14 @@ from p2pledger.gateway.people.enrolment import RECORD_EVERY_S
 from p2pledger.gateway.people.naming import ANNOUNCE_EVERY_S
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.gateway.workers import Workers
-from p2pledger.http.memory import MemoryBudget, MemoryLimit
-from p2pledger.http.server import serve_at
-from p2pledger.http.service import port_config, serve_http
-from p2pledger.http.websocket import BrowserRelay, RelayLimits
 from p2pledger.moved import names_of
 from p2pledger.network.tracing import start_tracing
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+from p2pledger.service.http.memory import MemoryBudget, MemoryLimit
+from p2pledger.service.http.server import serve_at
+from p2pledger.service.http.service import port_config, serve_http
+from p2pledger.service.http.websocket import BrowserRelay, RelayLimits
+from p2pledger.service.lane_locks import hold_lane
 from p2pledger.service.register import with_listing
 from p2pledger.service.runner import Runner, Service
 

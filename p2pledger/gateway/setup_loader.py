@@ -9,9 +9,9 @@ from p2pledger.gateway.sources.remote import RemoteGateway
 from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.key_values import parse_pairs
+from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.sdk.connector import Connector, ConnectorSession
 from p2pledger.sdk.lookups import all_members, member_of, vault_address
-from p2pledger.vault.connection import VaultAddress
 
 
 def load_gateway_setup(session: ConnectorSession, folder: Path, overrides: tuple[str, ...] = ()) -> GatewaySetup:

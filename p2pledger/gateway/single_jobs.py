@@ -6,7 +6,7 @@ import structlog
 import trio
 
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
 
 _RESTART_S = 10.0
 _log = structlog.get_logger()

@@ -6,8 +6,8 @@ On a server it has its own schema and keys, and should have its own role, so tha
 from pathlib import Path
 
 from p2pledger.gateway.config import STORE_PASSWORD, GatewayConfig
-from p2pledger.store.folder import StoreFolder
-from p2pledger.store.settings import Location, StoreSection
+from p2pledger.home.store_settings import Location, StoreSection
+from p2pledger.service.database.folder import StoreFolder
 
 _FILES, _SCHEMA = ("gateway.db", "hints.db"), "p2pledger_gateway"
 

@@ -21,9 +21,9 @@ import trio
 
 from p2pledger.node.environment import in_a_thread
 from p2pledger.primitives.errors import StoreError, UnusableStore
-from p2pledger.store.continuity import FailoverWatch
-from p2pledger.store.errors import CommitUnknown, LockBusy, LockLost, StoreUnreachable
-from p2pledger.store.store import Store
+from p2pledger.service.database.continuity import FailoverWatch
+from p2pledger.service.database.errors import CommitUnknown, LockBusy, LockLost, StoreUnreachable
+from p2pledger.service.database.store import Store
 
 T = TypeVar("T")
 RETRY_S = 5.0

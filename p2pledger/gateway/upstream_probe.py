@@ -20,7 +20,7 @@ from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter, values_at
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream, Withheld
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, Profile, ServerSection
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 _NOBODY = "p2pledger-check"
 _PRODUCTS: Mapping[Profile, str] = {

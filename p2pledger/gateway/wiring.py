@@ -92,19 +92,19 @@ from p2pledger.gateway.writes.label_warnings import LabelWarnings
 from p2pledger.gateway.writes.overlay import OverlayWriter
 from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
 from p2pledger.health.records.versions import RecordSupersede
-from p2pledger.http.auth.tokens import Provider
-from p2pledger.http.client import client, get
-from p2pledger.http.errors import NO_PROVIDER, RequestError
-from p2pledger.http.outgoing import Outgoing, load_outgoing
-from p2pledger.judge import state_copy
-from p2pledger.judge.node_feeds import Connections
+from p2pledger.home.home import load_seed
 from p2pledger.moved import names_of
-from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.store import Store
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.naming_wire import CheckNaming, SignIn
+from p2pledger.records.judge import state_copy
+from p2pledger.records.judge.node_feeds import Connections
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.naming_wire import CheckNaming, SignIn
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.auth.tokens import Provider
+from p2pledger.service.http.client import client, get
+from p2pledger.service.http.errors import NO_PROVIDER, RequestError
+from p2pledger.service.http.outgoing import Outgoing, load_outgoing
 from p2pledger.wallet.consents import ConsentCard
 
 _OTHERS_SHARE = 0.7

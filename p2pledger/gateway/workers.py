@@ -18,7 +18,7 @@ import trio
 
 from p2pledger.gateway.api.forwarding import Forwarding
 from p2pledger.gateway.wiring import GatewaySetup
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from p2pledger.primitives.errors import ConfigError, Unavailable
 
 _STOP, _STEP = b"s", b"."

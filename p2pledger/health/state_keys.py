@@ -93,8 +93,8 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0xC7   | access id (16) ‖ consent (16)     | empty: this restriction's condition admitted it   |
 """
 
+from p2pledger.health.threshold.dkg import CeremonyId
 from p2pledger.primitives.crypto import sha256
-from p2pledger.threshold.dkg import CeremonyId
 
 ORGANISATION = b"\x10"
 ORGANISATION_NAME = b"\x11"

@@ -2,16 +2,16 @@
 
 import trio
 
-from p2pledger.audit.access_details import latest
+from p2pledger.custodian.access_log.details import AccessDetails
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.database import custodian_of, office_location, open_tables
 from p2pledger.primitives.errors import P2PLedgerError, Rejected, Unavailable
+from p2pledger.records.audit.access_details import latest
+from p2pledger.records.wire.connection import open_vault
+from p2pledger.records.wire.details_wire import AccessDetail, DetailGap, GapsReply, ListGaps
+from p2pledger.records.wire.links import VaultConnectionPool
 from p2pledger.sdk.connector import Connector
 from p2pledger.sdk.lookups import vault_address
-from p2pledger.vault.connection import open_vault
-from p2pledger.vault.details_wire import AccessDetail, DetailGap, GapsReply, ListGaps
-from p2pledger.vault.links import VaultConnectionPool
 
 
 def fetch_gaps(connection: Connector, pid: bytes, vault: str | None) -> tuple[DetailGap, ...]:

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from p2pledger.chain.addresses import Addresses, Endpoint
 from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.address_checks import bound_port
+from p2pledger.custodian.checks.addresses import bound_port
 from p2pledger.execution.addresses import AddressesPublish
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
 _log = logging.getLogger("p2pledger")

@@ -12,10 +12,10 @@ from typing import Any
 
 from msgspec import structs
 
+from p2pledger.home.config import Address, Config
+from p2pledger.home.home import Home
+from p2pledger.home.hospital_settings import PartnerSection
 from p2pledger.network.outgoing_settings import OutgoingSection
-from p2pledger.node.config import Address, Config
-from p2pledger.node.home.home import Home
-from p2pledger.node.hospital_settings import PartnerSection
 from p2pledger.portal.options import PortalOptions, StaffOptions
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.service.register import Listing

@@ -13,10 +13,10 @@ from p2pledger.sdk.connector import Connector
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.custodian.service.patient_desk import PaperForm, PatientDesk
-    from p2pledger.fhir.spans import ExtractedResource
+    from p2pledger.custodian.patients.desk import PaperForm, PatientDesk
     from p2pledger.gateway.wiring import GatewaySetup
-    from p2pledger.vault.enrolment_wire import PatientEntry
+    from p2pledger.health.fhir.spans import ExtractedResource
+    from p2pledger.records.wire.enrolment_wire import PatientEntry
     from p2pledger.wallet.keyring import PersonKeys
 
 T = TypeVar("T")
@@ -41,8 +41,8 @@ class Desk:
 
     def run(self, work: "Callable[[PatientDesk], Awaitable[T]]") -> T:
         """Run `work` with the organisation's desk."""
+        from p2pledger.custodian.patients.desk import PatientDesk
         from p2pledger.custodian.service.database import open_tables
-        from p2pledger.custodian.service.patient_desk import PatientDesk
 
         wallet = self.connection.organisation()
         tables = open_tables(self.connection.home(), wallet.custodian)
@@ -55,7 +55,7 @@ class Desk:
 
     def patient(self, text: str) -> NamedPatient:
         """Look up `Patient/ID`, `SYSTEM|VALUE`, a number or a pid. Raise InvalidInput unless one patient has it."""
-        from p2pledger.custodian.people.directory import TypedNumber
+        from p2pledger.custodian.patients.directory import TypedNumber
 
         number = TypedNumber.parse(text)
         if text.startswith("Patient/") and number.system is None:
@@ -75,7 +75,7 @@ class Desk:
         import trio
 
         from p2pledger.gateway.wiring import upstream_patients
-        from p2pledger.http.errors import RequestError
+        from p2pledger.service.http.errors import RequestError
 
         async def look(setup: "GatewaySetup") -> None:
             async with upstream_patients(setup) as patients:
@@ -120,7 +120,7 @@ class Desk:
 
         from p2pledger.gateway.people.enrolment import entry_of
         from p2pledger.gateway.wiring import upstream_patients
-        from p2pledger.http.errors import RequestError
+        from p2pledger.service.http.errors import RequestError
 
         async def look() -> "tuple[ExtractedResource, PatientEntry] | None":
             async with upstream_patients(setup) as patients:
@@ -150,7 +150,7 @@ class Desk:
         """Return the hash of the scan in --document, with the keys of the clerk who vouches for it."""
         import hashlib
 
-        from p2pledger.custodian.service.patient_desk import PaperForm
+        from p2pledger.custodian.patients.desk import PaperForm
         from p2pledger.primitives.ids import Bytes32
 
         try:

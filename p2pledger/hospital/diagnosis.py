@@ -13,7 +13,7 @@ from p2pledger.client.line_copies import line_columns
 from p2pledger.client.links import Node
 from p2pledger.client.node_survey import VISIT_S_MAX, NodeSurvey, survey_nodes
 from p2pledger.engine.diagnosis import Check, failed
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.monitoring.offline_diagnosis import diagnose_offline
 from p2pledger.primitives.errors import Unreachable
 from p2pledger.sdk.connector import Connector

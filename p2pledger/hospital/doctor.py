@@ -14,7 +14,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.members import membership
 from p2pledger.client.proposal_rows import open_proposals
 from p2pledger.client.times import day
-from p2pledger.custodian.checkup import Checkup
+from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.extras import require_gateway_libraries
 from p2pledger.hospital.diagnosis import chain_status_phrase, diagnose, member_rows
 from p2pledger.primitives.errors import P2PLedgerError
@@ -108,7 +108,7 @@ async def _check_member(
     """Check this home's member. The health application's checks do not apply to a chain with another application."""
     if connection.genesis_file is not None or connection.wallet_file is not None or connection.founding().application:
         return []
-    from p2pledger.custodian.member_checks import check_member
+    from p2pledger.custodian.checks.member import check_member
     from p2pledger.hospital.service_checks import service_checks
 
     home, listed = connection.home(), [(one.folder.absolute(), one.config.listing) for one in gateways]

@@ -9,9 +9,9 @@ from p2pledger.custodian.emergency.store import EmergencyStore
 from p2pledger.custodian.node_client import home_copy_keys
 from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.hospital.merge_links import follow_links
-from p2pledger.judge.state_copy import FOLDER
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.records.emergency import OpenedSummary
+from p2pledger.records.judge.state_copy import FOLDER
 from p2pledger.sdk.connector import Connector
 
 

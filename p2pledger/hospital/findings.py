@@ -12,7 +12,7 @@ import trio
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.service.runner import Service
 
 SOON_S = 60.0

@@ -13,18 +13,19 @@ import msgspec
 
 from p2pledger.custodian.hospital_rules import Rules
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.gateway import folder as gateway_files
 from p2pledger.gateway.config import FILE, validate_config
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys, create_secret
+from p2pledger.home.config import read_toml
+from p2pledger.home.files import replace_file
+from p2pledger.home.home import Home
+from p2pledger.home.settings_editor import toml_text
 from p2pledger.hospital import derived
-from p2pledger.node.config import read_toml
-from p2pledger.node.home.home import Home, replace_file
-from p2pledger.node.settings_editor import toml_text
 from p2pledger.portal.options import PORTAL_FILE, PortalOptions
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.service import register
+from p2pledger.service.role_limits import RoleLimitTable
 
 _HEADER = "# Written by 'p2pledger member setup'. Do not edit: change config.toml, and run it again. "
 _RUN_SETUP = "run 'p2pledger member setup', and restart the services"

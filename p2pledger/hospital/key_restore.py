@@ -4,14 +4,13 @@ from pathlib import Path
 
 from p2pledger.chain.genesis import Card
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.home.files import create_private, replace_file
+from p2pledger.home.layout import FOUNDING, Layout
 from p2pledger.hospital.key_rotation import pass_on_key
-from p2pledger.node.home.home import Layout, replace_file
-from p2pledger.node.home.layout import FOUNDING
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sdk.connector import Connector
 from p2pledger.sdk.lookups import account_of
-from p2pledger.storage.files import create_private
 
 
 def restore_key(connection: Connector, layout: Layout, card: Card, name: str, seed: bytes) -> tuple[bytes, Path]:

@@ -2,14 +2,14 @@
 
 from p2pledger.client.fresh import require_tip
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.account_key import publish_key
+from p2pledger.custodian.two_machines.account_key import publish_key
 from p2pledger.health.identity.membership import OrganisationKeyRotate
-from p2pledger.node.home.home import Home, load_seed, replace_file
+from p2pledger.home.files import replace_file, sync_folder
+from p2pledger.home.home import Home, load_seed
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.sdk.connector import Connector
-from p2pledger.storage.files import sync_folder
 
 
 def rotate_account_key(connection: Connector) -> tuple[SigningKey, int | None]:

@@ -4,14 +4,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from p2pledger.audit.access_details import by_access
-from p2pledger.audit.accounting import ProvenLog, Suspension, account
-from p2pledger.audit.balp import audit_bundle
-from p2pledger.audit.csv_table import to_csv
-from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, AccessStatement, DescribedLine, LogContext, named
-from p2pledger.audit.gaps import loss_sentences, lost_detail_sentences
-from p2pledger.audit.readers import roles_of
-from p2pledger.audit.report import html_in, pdf_in
 from p2pledger.client.export import verify_partial_export
 from p2pledger.client.fresh import lasting_state
 from p2pledger.client.ledger import LedgerClient
@@ -19,16 +11,24 @@ from p2pledger.client.log_gaps import PartialLog
 from p2pledger.client.partial_log import available_log, export_available_log
 from p2pledger.custodian.daemon import own_vault
 from p2pledger.health import state_keys
+from p2pledger.health.i18n import ENGLISH, Language
 from p2pledger.health.identity.directory import decode_identity
-from p2pledger.i18n import ENGLISH, Language
+from p2pledger.home.files import read_text
 from p2pledger.moved import names_of
-from p2pledger.node.home.home import read_text
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
+from p2pledger.records.audit.access_details import by_access
+from p2pledger.records.audit.accounting import ProvenLog, Suspension, account
+from p2pledger.records.audit.balp import audit_bundle
+from p2pledger.records.audit.csv_table import to_csv
+from p2pledger.records.audit.disclosures import SLIP_CHARACTERS_MAX, AccessStatement, DescribedLine, LogContext, named
+from p2pledger.records.audit.gaps import loss_sentences, lost_detail_sentences
+from p2pledger.records.audit.readers import roles_of
+from p2pledger.records.audit.report import html_in, pdf_in
 from p2pledger.records.manifest import Manifest
 from p2pledger.records.vault import Progress, silent
+from p2pledger.records.wire.details_wire import AccessDetail, DetailGap
 from p2pledger.sdk.connector import Connector
-from p2pledger.vault.details_wire import AccessDetail, DetailGap
 from p2pledger.wallet.consents import CARD_CHARACTERS_MAX, ConsentCard
 
 

@@ -5,19 +5,19 @@ from contextlib import suppress
 import trio
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.account_key import current_account
-from p2pledger.custodian.checkup import Checkup
-from p2pledger.custodian.console_key import console_key
+from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.daemon import gateways_of, own_store
-from p2pledger.custodian.deciding_state import NOBODY
-from p2pledger.custodian.people.gateway_addresses import gateway_bases
-from p2pledger.custodian.people.naming import gateway_name
-from p2pledger.custodian.people.naming_record import Naming
+from p2pledger.custodian.naming.gateway_addresses import gateway_bases
+from p2pledger.custodian.naming.naming import gateway_name
+from p2pledger.custodian.naming.record import Naming
+from p2pledger.custodian.patients.link_lookups import NOTE_WAIT_S, FoundLinks
+from p2pledger.custodian.reads.deciding_state import NOBODY
 from p2pledger.custodian.service.database import Tables, custodian_of, office_location, open_tables
-from p2pledger.custodian.service.link_lookups import NOTE_WAIT_S, FoundLinks
-from p2pledger.custodian.upkeep import emergency_store
+from p2pledger.custodian.staff.console_key import console_key
+from p2pledger.custodian.two_machines.account_key import current_account
+from p2pledger.custodian.two_machines.upkeep import emergency_store
+from p2pledger.home.home import Home
 from p2pledger.hospital.derived import overlay_base
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, StoreError
 
@@ -31,8 +31,8 @@ async def follow_links(
     try:
         if not (bases := await gateway_bases(tables, overlay_base(home.config))):
             return FoundLinks()
-        from p2pledger.http.outgoing import load_outgoing
         from p2pledger.portal.gateway_enrolment import GatewayEnrolment
+        from p2pledger.service.http.outgoing import load_outgoing
 
         outgoing = load_outgoing(home.config.outgoing, home.layout.root)
     except (ImportError, ConfigError, StoreError) as error:  # The gateway's libraries are optional.

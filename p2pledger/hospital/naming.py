@@ -2,13 +2,13 @@
 
 from contextlib import suppress
 
-from p2pledger.custodian.people.naming import STAFF_SERVER, check_gateway, gateway_name, with_adt_systems, with_sign_in
-from p2pledger.custodian.people.naming_record import TABLE, Naming
+from p2pledger.custodian.naming.naming import STAFF_SERVER, check_gateway, gateway_name, with_adt_systems, with_sign_in
+from p2pledger.custodian.naming.record import TABLE, Naming
 from p2pledger.custodian.service.database import Tables, custodian_of, office_location, open_tables
+from p2pledger.home.home import Home
 from p2pledger.hospital import derived
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError, StoreError
-from p2pledger.vault.naming_wire import CheckNaming, SignIn
+from p2pledger.records.wire.naming_wire import CheckNaming, SignIn
 
 
 def require_same_naming(home: Home) -> None:

@@ -17,8 +17,8 @@ from p2pledger.client.members import Membership
 from p2pledger.client.proposal_rows import open_proposals
 from p2pledger.hospital.doctor import examine
 from p2pledger.primitives.crypto import SigningKey
+from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.sdk.connector import Connector
-from p2pledger.vault.connection import VaultAddress
 
 if TYPE_CHECKING:
     from starlette.routing import Route

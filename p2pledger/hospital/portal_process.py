@@ -10,15 +10,11 @@ from msgspec import structs
 
 from p2pledger.client.links import Node
 from p2pledger.client.validator_addresses import with_published_validators
+from p2pledger.home.config import Address
 from p2pledger.hospital import derived
 from p2pledger.hospital.folders import read_portal_options
 from p2pledger.hospital.network_page import network_routes, operator_report
 from p2pledger.hospital.staff_server import staff_names
-from p2pledger.http.health import health_routes
-from p2pledger.http.outgoing import Outgoing
-from p2pledger.http.service import port_config, serve_http
-from p2pledger.http.websocket import forwarded_visitor_of, visitor_of
-from p2pledger.node.config import Address
 from p2pledger.portal.app import portal_app
 from p2pledger.portal.console import OperatorConsole
 from p2pledger.portal.gateway_client import PortalGateway
@@ -28,6 +24,10 @@ from p2pledger.portal.servers import PortalServers, origin_of
 from p2pledger.sdk.connector import Connector
 from p2pledger.sdk.lookups import member_urls, vault_address
 from p2pledger.sdk.node_locator import NodeText
+from p2pledger.service.http.health import health_routes
+from p2pledger.service.http.outgoing import Outgoing
+from p2pledger.service.http.service import port_config, serve_http
+from p2pledger.service.http.websocket import forwarded_visitor_of, visitor_of
 from p2pledger.service.register import Listing, with_listing
 from p2pledger.service.runner import OpsPort, Runner, Serve, Service, prepare_process
 

@@ -9,8 +9,8 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 import trio
 
 from p2pledger.custodian.adt.mllp import PROBE, framed
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.primitives.errors import Unavailable
 
 ANSWER_S = 10.0
@@ -51,8 +51,8 @@ async def get_public(home: Home, url: str) -> Answer:
     """Ask a URL as the hospital's own services would: by way of [outgoing], and verifying the certificate."""
     import httpx2
 
-    from p2pledger.http.client import client
-    from p2pledger.http.outgoing import DIRECT, load_outgoing
+    from p2pledger.service.http.client import client
+    from p2pledger.service.http.outgoing import DIRECT, load_outgoing
 
     outgoing = load_outgoing(home.config.outgoing, home.layout.root)
     with _limited(ANSWER_S, httpx2.HTTPError, httpx2.InvalidURL):

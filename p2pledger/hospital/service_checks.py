@@ -17,22 +17,22 @@ from prometheus_client.parser import text_string_to_metric_families
 from p2pledger.client.expiry import expiry_findings, expiry_in
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.requests import FAULTS
-from p2pledger.custodian.checkup import Checkup
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.member_checks import MemberCheck
+from p2pledger.custodian.checks.checkup import Checkup
+from p2pledger.custodian.checks.member import MemberCheck
+from p2pledger.custodian.checks.state_copies import CopyCheck
 from p2pledger.custodian.service.database import custodian_of
-from p2pledger.custodian.state_copy_checks import CopyCheck
+from p2pledger.custodian.staff.console_key import console_key
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.hospital import derived, probes
 from p2pledger.hospital.merge_links import check_merge_links
 from p2pledger.hospital.probes import Answer, ProbeFailed
-from p2pledger.judge import state_copy
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Unavailable
+from p2pledger.records.judge import state_copy
+from p2pledger.records.wire.connection import VaultAddress, open_vault
+from p2pledger.records.wire.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.service.jobs import FAILING_METRIC
 from p2pledger.service.register import Listing, read_listings
-from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
 
 JOB_FAILING_S_MAX = 600
 """A job that fails for less than this may only be waiting out a restart."""

@@ -9,18 +9,18 @@ from msgspec.structs import replace
 from p2pledger.custodian.adt.settings import load_guards
 from p2pledger.custodian.daemon import failover_replicas_of, gateways_of, partner_keys
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.extras import require_adt_library, require_gateway_libraries, require_scim_libraries
+from p2pledger.home.config import Address, Config
+from p2pledger.home.home import Home
 from p2pledger.hospital import derived
 from p2pledger.hospital.findings import watch_findings
 from p2pledger.hospital.naming import require_same_naming
 from p2pledger.hospital.staff_server import staff_server
-from p2pledger.node.config import Address, Config
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.records.vault import Vault
 from p2pledger.sdk.connector import Connector
 from p2pledger.service.register import with_listing
+from p2pledger.service.role_limits import RoleLimitTable
 from p2pledger.service.runner import Serve, Service
 
 _log = structlog.get_logger()
@@ -74,7 +74,7 @@ def _check_sections(connection: Connector) -> None:
         NoticeService(home, config.notices, derived.portal_url(config)).mail_server()
     if config.scim.base:
         require_scim_libraries()
-        from p2pledger.scim.server import scim_port
+        from p2pledger.custodian.scim.server import scim_port
 
         scim_port(config.scim, home.layout.root)
 
@@ -118,7 +118,7 @@ def further_services(connection: Connector, node: OwnNode, vault: Vault) -> dict
 
     async def scim(service: Service) -> None:
         require_scim_libraries()
-        from p2pledger.scim.server import serve_scim
+        from p2pledger.custodian.scim.server import serve_scim
 
         await serve_scim(home, config.scim, service)
 

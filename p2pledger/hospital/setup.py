@@ -5,20 +5,20 @@ from urllib.parse import urlsplit
 
 from p2pledger.chain.addresses import Addresses, Endpoint
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.reader_checks import own_publication
+from p2pledger.custodian.checks.readers import own_publication
 from p2pledger.custodian.service.database import custodian_of
-from p2pledger.custodian.service.staff_file import StaffFiles
-from p2pledger.custodian.service.staff_report import report_on
+from p2pledger.custodian.staff.console_key import console_key
+from p2pledger.custodian.staff.list_file import StaffFiles
+from p2pledger.custodian.staff.list_report import report_on
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.hospital.addresses import listening_addresses, publish_addresses
 from p2pledger.hospital.derived import configured_services, gateway_folder
 from p2pledger.hospital.services import check_sections
 from p2pledger.hospital.store_owners import owners_of
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.sdk.connector import Connector
-from p2pledger.store import admin
+from p2pledger.service.database import admin
 
 _Step = tuple[str, str]
 

@@ -7,24 +7,23 @@ from typing import TYPE_CHECKING
 import trio
 
 from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, custodians, own_vault
-from p2pledger.custodian.index_keeper import IndexKeeper
 from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.reads.index_keeper import IndexKeeper
 from p2pledger.custodian.service.database import custodian_of, open_tables
-from p2pledger.custodian.upkeep import Upkeep
+from p2pledger.custodian.two_machines.upkeep import Upkeep
+from p2pledger.home.files import read_bounded, read_private
 from p2pledger.hospital.network_page import operator_report
-from p2pledger.node.home.home import read_bounded
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.sdk.connector import Connector
 from p2pledger.sdk.lookups import member_urls, vault_address
 from p2pledger.service.runner import Serve, Service
-from p2pledger.storage.files import read_private
-from p2pledger.vault.connection import VaultAddress
 
 if TYPE_CHECKING:
-    from p2pledger.http.outgoing import Outgoing
     from p2pledger.portal.names import StaffName
     from p2pledger.portal.options import StaffOptions
     from p2pledger.portal.staff.service import StaffServer
+    from p2pledger.service.http.outgoing import Outgoing
 
 _SECRET_BYTES_MAX = 4096
 
@@ -33,10 +32,10 @@ def staff_server(connection: Connector, options: "StaffOptions") -> "StaffServer
     """Check the options, read their files and look up their members. Raises ConfigError or InvalidInput."""
     _check_portal(options.portal or None)
 
-    from p2pledger.http.outgoing import load_outgoing, read_outgoing
     from p2pledger.portal.gateway_client import PortalGateway
     from p2pledger.portal.staff.service import StaffServer
     from p2pledger.portal.staff.sign_in import RelyingParty
+    from p2pledger.service.http.outgoing import load_outgoing, read_outgoing
 
     home, base, file = (
         connection.home(),
@@ -112,7 +111,7 @@ def staff_names(files: Iterable[Path]) -> "list[StaffName]":
 
 def _watchable(outgoing: "Outgoing", *urls: str) -> list[str]:
     """Return the URLs whose certificates `doctor` can check. It connects directly, with this machine's authorities."""
-    from p2pledger.http.outgoing import DIRECT
+    from p2pledger.service.http.outgoing import DIRECT
 
     if outgoing.own_trust is not None:
         return []

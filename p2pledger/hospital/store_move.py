@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from p2pledger.hospital.store_owners import StoreOwner
-from p2pledger.store.admin import Progress
-from p2pledger.store.move import Moved, move_to_files, move_to_server
+from p2pledger.service.database.admin import Progress
+from p2pledger.service.database.move import Moved, move_to_files, move_to_server
 
 
 def move_stores(

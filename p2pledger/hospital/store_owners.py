@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from p2pledger.extras import require_gateway_libraries
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import holder_of
+from p2pledger.home.store_settings import Location
 from p2pledger.hospital.derived import own_gateway
-from p2pledger.node.home.home import Home
-from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.storage.home_lock import holder_of
-from p2pledger.store.folder import StoreFolder
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.folder import StoreFolder
+from p2pledger.service.database.service_stores import service_stores
+from p2pledger.service.database.store import Store
 
 if TYPE_CHECKING:
     from p2pledger.custodian.service.database import Tables

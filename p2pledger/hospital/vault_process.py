@@ -6,8 +6,8 @@ import trio
 
 from p2pledger.custodian.daemon import INDEXING_PATIENCE_S, ServiceInstance, own_vault, serve_vault
 from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.patients.link_lookups import FoundLinks
 from p2pledger.custodian.service.database import open_tables
-from p2pledger.custodian.service.link_lookups import FoundLinks
 from p2pledger.hospital.merge_links import follow_links
 from p2pledger.hospital.services import further_services
 from p2pledger.sdk.connector import Connector

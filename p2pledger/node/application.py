@@ -20,7 +20,8 @@ from p2pledger.execution.contract import Application, Rulebook
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.node.home.home import Home, Layout
+    from p2pledger.home.home import Home
+    from p2pledger.home.layout import Layout
 
 _REQUIRED = ("genesis_writes", "decode", "execute", "may_send", "next_charter")
 
@@ -38,7 +39,7 @@ def load_rules(wanted: str, reference: str, layout: "Layout") -> Rulebook:
                 f"node.application is {reference!r}, but this chain's genesis names no application, so it runs the "
                 "health application. Remove the setting"
             )
-        from p2pledger.rules import KNOWN
+        from p2pledger.health.protocol_versions import KNOWN
 
         return KNOWN
     if not reference:

@@ -13,8 +13,8 @@ import trio
 from p2pledger.chain.addresses import Endpoint
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.engine.messages import ADDRESS_WANTED, ClientAddress, HeaderRequest
+from p2pledger.home.config import Address, Config
 from p2pledger.network.peers import PeerLinks
-from p2pledger.node.config import Address, Config
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height, NodeId

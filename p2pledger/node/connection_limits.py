@@ -1,11 +1,11 @@
 """Derive a node's connection limits from its settings and from how many files the process may open."""
 
+from p2pledger.home.config import Config
+from p2pledger.home.home import Home
 from p2pledger.network.budget import Rates
 from p2pledger.network.clients import ClientSettings
 from p2pledger.network.link import LinkSettings
-from p2pledger.node.config import Config
-from p2pledger.node.home.home import Home
-from p2pledger.node.process import connections_that_fit
+from p2pledger.service.process import connections_that_fit
 
 _CLIENT_HANDSHAKES_MAX = 256
 """Connections to the client port that have not authenticated yet."""

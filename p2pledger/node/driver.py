@@ -58,12 +58,12 @@ from p2pledger.network.observers import ObserverLinks
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.monitoring.metrics import Metrics
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.node.verifier import Submission, Verifier
 from p2pledger.primitives.crypto import Ed25519Signer
 from p2pledger.primitives.errors import Code, Divergence, P2PLedgerError, Rejected, StateTaken
 from p2pledger.primitives.ids import ChainId, NodeId, Signature
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
 
 RIDE_ALONG_MS = 25
 """The longest that a client's transactions wait for the next pass of the driver's loop."""

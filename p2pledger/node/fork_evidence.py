@@ -11,7 +11,8 @@ from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.catchup import passages
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.ports import LedgerStore
-from p2pledger.node.home.home import Home, replace_file
+from p2pledger.home.files import replace_file
+from p2pledger.home.home import Home
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Height

@@ -11,12 +11,12 @@ from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.engine.engine import Engine
 from p2pledger.health.key_release.share_census import SECRETS_MAX, Holdings
 from p2pledger.health.records import erasure
-from p2pledger.health_wire.api import NODE
+from p2pledger.health.wire.api import NODE
+from p2pledger.home.home import Home
 from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.client_port.server import Server
 from p2pledger.node.driver import Driver
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import Stores
 from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.share_release import ShareReleaseHandler

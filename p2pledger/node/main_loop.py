@@ -8,16 +8,16 @@ from pathlib import Path
 
 import trio
 
+from p2pledger.home.home import Home
 from p2pledger.network.tracing import start_tracing
 from p2pledger.node.allocator import keep_heap_small
 from p2pledger.node.home.backup_mark import mark_if_never_marked
-from p2pledger.node.home.home import Home
-from p2pledger.node.home.service_stores import service_stores
 from p2pledger.node.maintenance.compaction import compact_between_runs
-from p2pledger.node.monitoring.logs import configure_logs
-from p2pledger.node.monitoring.ops_server import while_restarting
 from p2pledger.node.node import opened, serve
-from p2pledger.node.process import become_daemon
+from p2pledger.service.database.service_stores import service_stores
+from p2pledger.service.logs import configure_logs
+from p2pledger.service.ops_server import while_restarting
+from p2pledger.service.process import become_daemon
 
 GC_YOUNG = 20_000
 """The number of allocations between collections of the youngest garbage collector generation. It is high because a

@@ -13,16 +13,16 @@ from p2pledger.chain.address_book import AddressBook
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, LinkDown, LinkUp, ObserverLinked
 from p2pledger.engine.observers import ObserverSources, Reception, ServedObservers, ServingNode, is_stale
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.moved import names_of
 from p2pledger.network import link as link_event
 from p2pledger.network.link import LinkCounters
 from p2pledger.network.observers import ENDS_A_CONNECTION, Knock, ObserverLinks
 from p2pledger.network.status_api import LinkedNode, ObservingFacts
 from p2pledger.network.tls import tls_reason
-from p2pledger.node.config import Address
 from p2pledger.node.driver import Driver
 from p2pledger.node.environment import NodeEnvironment
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Bytes16, Height, NodeId
 

@@ -17,12 +17,12 @@ from p2pledger.engine.engine import Engine
 from p2pledger.execution import keys, validator_set
 from p2pledger.execution.addresses import publications
 from p2pledger.execution.governance import Periods, lapsed_candidates
+from p2pledger.home.address_book import update_address_book
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.network.peers import Peer, PeerLinks, whom_to_dial
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Bytes16, NodeId
-from p2pledger.storage.address_book import update_address_book
 
 log = structlog.get_logger()
 

@@ -14,9 +14,9 @@ from p2pledger.execution import readiness
 from p2pledger.execution.contract import Call
 from p2pledger.execution.governance import Ready
 from p2pledger.execution.plain import PlainApplication, StartChain
+from p2pledger.home.home import RemoteConsensusKey
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.driver import Driver
-from p2pledger.node.home.home import RemoteConsensusKey
 from p2pledger.primitives.crypto import Ed25519Signer
 from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId
 

@@ -9,8 +9,8 @@ from typing import Any
 
 from msgspec import structs
 
-from p2pledger.node.config import Config
-from p2pledger.node.home.home import Home
+from p2pledger.home.config import Config
+from p2pledger.home.home import Home
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
 
 LIVE = frozenset(

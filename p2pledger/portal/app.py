@@ -15,9 +15,6 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node
-from p2pledger.http.server import serve_at
-from p2pledger.http.service import port_config
-from p2pledger.http.websocket import BrowserRelay, visitor_of
 from p2pledger.moved import names_of
 from p2pledger.portal.assets_path import ASSETS
 from p2pledger.portal.compressed import CompressedFiles
@@ -26,6 +23,9 @@ from p2pledger.portal.gateway_client import patients_route
 from p2pledger.portal.names import StaffName
 from p2pledger.portal.servers import PortalServers
 from p2pledger.primitives.codec import encode
+from p2pledger.service.http.server import serve_at
+from p2pledger.service.http.service import port_config
+from p2pledger.service.http.websocket import BrowserRelay, visitor_of
 
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; connect-src 'self'; "

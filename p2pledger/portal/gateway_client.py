@@ -10,22 +10,22 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from p2pledger.health.consent.proxies import READING
-from p2pledger.http import client as http
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.federation_wire import CHART_PATH, OCTETS, REQUEST_BYTES_MAX, AskChart
-from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
-from p2pledger.http.portal_wire import (
+from p2pledger.portal.notices.rate_limit import WindowRateLimiter
+from p2pledger.portal.staff.errors import Outage
+from p2pledger.portal.staff.sign_in import is_secure_url
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
+from p2pledger.service.http import client as http
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.federation_wire import CHART_PATH, OCTETS, REQUEST_BYTES_MAX, AskChart
+from p2pledger.service.http.outgoing import NO_SETTINGS, Outgoing
+from p2pledger.service.http.portal_wire import (
     PORTAL_PATH,
     PORTAL_REQUEST_BYTES_MAX,
     CosignedPortalRead,
     SignedPortalRead,
     portal_body,
 )
-from p2pledger.portal.notices.rate_limit import WindowRateLimiter
-from p2pledger.portal.staff.errors import Outage
-from p2pledger.portal.staff.sign_in import is_secure_url
-from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 READS_PER_MINUTE = 240
 """The limit per visitor. Opening a chart takes about twenty reads."""

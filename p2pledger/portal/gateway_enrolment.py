@@ -9,12 +9,19 @@ from urllib.parse import quote
 
 import trio
 
+from p2pledger.custodian.patients.link_lookups import NOTE_WAIT_S, FoundLinks
+from p2pledger.custodian.patients.link_preview import identifiers_of_group, preview_links
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.link_lookups import NOTE_WAIT_S, FoundLinks
-from p2pledger.custodian.service.link_preview import identifiers_of_group, preview_links
-from p2pledger.http.client import RESPONSE_BYTES_MAX
-from p2pledger.http.outgoing import Outgoing
-from p2pledger.http.portal_wire import (
+from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
+from p2pledger.portal.staff.errors import Outage
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId
+from p2pledger.records.wire.judge_wire import ServerPatients
+from p2pledger.service.http.client import RESPONSE_BYTES_MAX
+from p2pledger.service.http.outgoing import Outgoing
+from p2pledger.service.http.portal_wire import (
     ENROL_TARGET,
     LINKS_TARGET,
     ORGANISATION_ITSELF,
@@ -22,13 +29,6 @@ from p2pledger.http.portal_wire import (
     PortalRead,
     SignedPortalRead,
 )
-from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
-from p2pledger.portal.staff.errors import Outage
-from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import ConfigError, InvalidInput
-from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId
-from p2pledger.vault.judge_wire import ServerPatients
 from p2pledger.wallet.keyring import Custodian
 
 T = TypeVar("T")

@@ -6,13 +6,13 @@ The names never go on the chain. The employer signs them, and browsers verify th
 import re
 from collections.abc import Iterable, Iterator
 
-from p2pledger.custodian.service.staff_names import name_statement
+from p2pledger.custodian.staff.names import name_statement
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId
 from p2pledger.primitives.table import read_rows
-from p2pledger.vault.privacy_wire import NAME_CHARACTERS_MAX, StaffName
+from p2pledger.records.wire.privacy_wire import NAME_CHARACTERS_MAX, StaffName
 
 __all__ = ["FILE_BYTES_MAX", "NAME_CHARACTERS_MAX", "StaffName", "people_in", "read_names", "sign_names"]
 

@@ -8,12 +8,12 @@ from starlette.routing import WebSocketRoute
 from starlette.websockets import WebSocket
 
 from p2pledger.client.links import Node
-from p2pledger.http.websocket import BrowserRelay, RelayLimits
 from p2pledger.moved import names_of
 from p2pledger.network.budget import Rates
 from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.websocket import BrowserRelay, RelayLimits
 
 VAULT_LIMITS = RelayLimits(
     connections=16, per_visitor=2, rates=Rates(bytes_per_s=64 * 1024, frames_per_s=2, burst_s=10)

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from p2pledger.fhir.attachments import WITH_FILES, FileLinks, file_addresses, whole_file_id
+from p2pledger.health.fhir.attachments import WITH_FILES, FileLinks, file_addresses, whole_file_id
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry

@@ -4,8 +4,8 @@ import threading
 from collections.abc import Iterable
 
 from p2pledger.records.charts_file import ChartsFile
-from p2pledger.vault.arrivals import ArrivalLog
-from p2pledger.vault.objects import ObjectStore
+from p2pledger.records.objects.arrivals import ArrivalLog
+from p2pledger.records.objects.objects import ObjectStore
 
 
 class BatchFeed:

@@ -2,8 +2,9 @@
 
 Only a manifest says whose its batch is. The index keeps that in the custodian's database (`batch_rows.py`), so the
 object store learns nothing from it. No transaction spans the two, and either can be restored without the other, so a
-lookup never takes the rows on trust. They include a checkpoint in the store's arrival log (`vault/arrivals.py`), and a
-lookup first indexes whatever has arrived since. If the log cannot tell, the rows are compared with a listing.
+lookup never takes the rows on trust. They include a checkpoint in the store's arrival log
+(`records/objects/arrivals.py`), and a lookup first indexes whatever has arrived since. If the log cannot tell, the rows
+are compared with a listing.
 """
 
 import math
@@ -23,8 +24,8 @@ from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.records.batch_feed import BatchFeed
 from p2pledger.records.batch_rows import BatchRows, Checkpoint, MemoryTables, Tables, owner_of
 from p2pledger.records.charts_file import ChartsFile
-from p2pledger.vault.arrivals import ArrivalLog, Arrivals, LogsArrivals, NoLog
-from p2pledger.vault.objects import ObjectStore
+from p2pledger.records.objects.arrivals import ArrivalLog, Arrivals, LogsArrivals, NoLog
+from p2pledger.records.objects.objects import ObjectStore
 
 Progress: TypeAlias = Callable[[int, int], None]
 """Receives the number of batches done and the total number between two transactions. It may raise, to stop the work."""

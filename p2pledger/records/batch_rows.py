@@ -13,7 +13,7 @@ from typing import Protocol
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError
-from p2pledger.vault.objects import BATCH_NAME_BYTES
+from p2pledger.records.objects.objects import BATCH_NAME_BYTES
 
 BY_OWNER, INDEXED, CHECKPOINT = "batches by patient", "indexed batches", "batch index"
 _FORMAT = 1

@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar, get_args
 
-from p2pledger.fhir.clinical_dates import MONTH_FIRST
-from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN
-from p2pledger.fhir.pcf import BYTES_MAX, NamedReference, PcfConsent, Provision, read_consent
 from p2pledger.health.consent.contracts import ActorOpening, ConsentGrant, PolicyException, actor_commit
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.fhir.clinical_dates import MONTH_FIRST
+from p2pledger.health.fhir.origins import IN_THE_NAME_OF, UNKNOWN
+from p2pledger.health.fhir.pcf import BYTES_MAX, NamedReference, PcfConsent, Provision, read_consent
 from p2pledger.health.records.commitments import FHIR_JSON, SALT_BYTES, commit
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, Millis

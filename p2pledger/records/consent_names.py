@@ -23,11 +23,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from p2pledger.fhir.compartments import CLASSES
-from p2pledger.fhir.identity import are_several
-from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, is_individual_author
-from p2pledger.fhir.pcf import NamedReference, PcfConsent
-from p2pledger.fhir.sensitivity import FIRST, IMPLIED, SENSITIVE
+from p2pledger.health.fhir.compartments import CLASSES
+from p2pledger.health.fhir.identity import are_several
+from p2pledger.health.fhir.origins import IN_THE_NAME_OF, UNKNOWN, is_individual_author
+from p2pledger.health.fhir.pcf import NamedReference, PcfConsent
+from p2pledger.health.fhir.sensitivity import FIRST, IMPLIED, SENSITIVE
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import Bytes16

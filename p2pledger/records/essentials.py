@@ -10,8 +10,8 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from p2pledger.fhir.compartments import ResourceClass
 from p2pledger.health.consent.contracts import ConsentGrant
+from p2pledger.health.fhir.compartments import ResourceClass
 from p2pledger.primitives.crypto import sha256
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Custodian

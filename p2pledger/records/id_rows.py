@@ -1,14 +1,14 @@
 """The rows that say which record ids occur in more than one chart. docs/reference/formats.md has format 1.
 
-`custodian/service/record_ids.py` fills and reads them. They never forget an id, because links to an erased record
+`custodian/reads/record_ids.py` fills and reads them. They never forget an id, because links to an erased record
 outlive it, but an erasure removes whose the record was.
 """
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from p2pledger.fhir.directory_types import CORE_DIRECTORY
-from p2pledger.fhir.identity import is_globally_unique
+from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
+from p2pledger.health.fhir.identity import is_globally_unique
 from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256

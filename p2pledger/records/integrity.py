@@ -3,7 +3,7 @@
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import Alert, IntegrityAlert, decode_alert
-from p2pledger.health_wire.api import AlertsReply, GetAlerts
+from p2pledger.health.wire.api import AlertsReply, GetAlerts
 
 
 def alert(ref: RecordRef, expected: bytes, found: bytes, access_id: bytes | None = None) -> IntegrityAlert:

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from p2pledger.client.encryption import Algorithm, decrypt, encrypt, new_key, seal_to
 from p2pledger.client.plurals import counted
-from p2pledger.fhir.identity import is_server_id
 from p2pledger.health.consent.record_versions import explained
+from p2pledger.health.fhir.identity import is_server_id
 from p2pledger.health.records.commitments import RecordLeaf, RecordProof, RecordRef
 from p2pledger.health.records.versions import Change
 from p2pledger.health.vocabulary import Month, Schema

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from p2pledger.fhir.clinical_dates import MONTH_LAST, months_of
+from p2pledger.health.fhir.clinical_dates import MONTH_LAST, months_of
 from p2pledger.health.records.commitments import FHIR_JSON, RecordLeaf, record_handle
 from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.crypto import sha256

@@ -15,6 +15,9 @@ from p2pledger.client.threshold_keys import deposit_table
 from p2pledger.health import state_keys
 from p2pledger.health.key_release.policy import RecordOpening
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.threshold.key_release import KeyRelease
+from p2pledger.health.threshold.long_term import LongTerm
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.primitives import limits
@@ -22,9 +25,6 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.primitives.ids import Height
 from p2pledger.records.manifest import SealedRecord
-from p2pledger.threshold.key_release import KeyRelease
-from p2pledger.threshold.long_term import LongTerm
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 
 Proven: TypeAlias = Callable[[bytes], Awaitable[tuple[Height, bytes | None]]]
 """A function that returns (checkpoint height, value) for a state key."""

@@ -12,8 +12,8 @@ from p2pledger.records.manifest import SealedRecord
 from p2pledger.records.reader import OpenedRecord, open_with_keys
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault import Vault
-from p2pledger.vault.search_wire import KeysReply
-from p2pledger.vault.wire import MEMBER_FRAME_BYTES_MAX, RecordsReply
+from p2pledger.records.wire.search_wire import KeysReply
+from p2pledger.records.wire.wire import MEMBER_FRAME_BYTES_MAX, RecordsReply
 
 
 def with_keys(vault: Vault, fetched: RecordsReply) -> KeysReply:

@@ -14,7 +14,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
-from p2pledger.vault.patient_wire import OWN_REPLY_BYTES_MAX, FetchOwn, FetchOwnPart, OwnReply, PieceMark
+from p2pledger.records.wire.patient_wire import OWN_REPLY_BYTES_MAX, FetchOwn, FetchOwnPart, OwnReply, PieceMark
 
 Current = Callable[[bytes], Awaitable[bytes | None]]
 """A function that returns the latest value of a state key from the custodian's own node."""

@@ -27,16 +27,16 @@ from p2pledger.client.partial_log import available_parts
 from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
-from p2pledger.health_wire.api import StateReply
+from p2pledger.health.wire.api import StateReply
+from p2pledger.home.files import create_private, make_private_folder
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected, Unavailable
 from p2pledger.records.manifest import Manifest, open_manifest
 from p2pledger.records.media import ending_of
+from p2pledger.records.objects.objects import ObjectStore
 from p2pledger.records.vault import Progress, Vault, silent
-from p2pledger.storage.files import create_private, make_private_folder
-from p2pledger.vault.objects import ObjectStore
 
 FORMAT = "p2pledger/patient-export/1"
 LATER_FORMAT = "p2pledger/patient-export/2"

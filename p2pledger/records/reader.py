@@ -27,7 +27,8 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.key_release.policy import ReleaseRequest, label_of
 from p2pledger.health.records.commitments import SALT_BYTES, RecordProof, RecordRef, commit
-from p2pledger.health_wire.api import SharesReply
+from p2pledger.health.threshold.key_release import TooFewShares
+from p2pledger.health.wire.api import SharesReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, ProofError, Refused, Rejected, Unavailable
@@ -35,6 +36,7 @@ from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, Millis
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.integrity import alert
 from p2pledger.records.manifest import SealedRecord, open_with_key
+from p2pledger.records.objects.objects import CorruptObject
 from p2pledger.records.openings import (
     Holders,
     fresh_holders_of,
@@ -47,8 +49,6 @@ from p2pledger.records.openings import (
 from p2pledger.records.request_scope import DECLARED, RECORDS, declaration, months_of, needed
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault import Progress, Vault, silent
-from p2pledger.threshold.key_release import TooFewShares
-from p2pledger.vault.objects import CorruptObject
 from p2pledger.wallet.consents import ConsentCard, request_access
 from p2pledger.wallet.keyring import PersonKeys
 

@@ -7,7 +7,7 @@ so a request declares only the attributes by which the reader's consent is limit
 from functools import lru_cache
 from typing import Literal, TypeAlias
 
-from p2pledger.fhir.pcf import PcfConsent, read_consent
+from p2pledger.health.fhir.pcf import PcfConsent, read_consent
 from p2pledger.health.records.commitments import record_handle
 from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.errors import InvalidInput, Rejected

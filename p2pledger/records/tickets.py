@@ -11,13 +11,13 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.threshold import key_release
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.home.files import create_private, make_private_folder, read_private, sync_folder
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, Millis
-from p2pledger.storage.files import create_private, make_private_folder, read_private, sync_folder
-from p2pledger.threshold import key_release
-from p2pledger.threshold.encryption import BoxSecret
 
 _BYTES_MAX = 64 * limits.FHIR_ENTRIES_MAX
 

@@ -9,7 +9,7 @@ if the chain makes this distinction.
 
 from collections.abc import Container, Iterator
 
-from p2pledger.fhir.pcf import PcfConsent, Provision
+from p2pledger.health.fhir.pcf import PcfConsent, Provision
 
 
 def unopened(read: PcfConsent, handles: Container[str]) -> Iterator[str]:

@@ -32,9 +32,9 @@ from p2pledger.records.manifest import (
     open_record,
 )
 from p2pledger.records.number_rows import IN_VAULT, ListedNumbers, NumberRows
+from p2pledger.records.objects.objects import CorruptObject, DirectoryStore, ObjectStore
 from p2pledger.records.version_history import last_versions
 from p2pledger.records.withheld import Withheld, WithheldFile
-from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
 
 Progress = Callable[[int, int], None]
 """A progress callback that receives the number of items done and the total number."""

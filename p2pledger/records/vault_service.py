@@ -19,14 +19,14 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Rejected, StoreError
 from p2pledger.primitives.ids import AccountKey, ChainId
 from p2pledger.records.manifest import Manifest, SealedRecord
+from p2pledger.records.objects.objects import CorruptObject, MemoryStore
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.openings import opening_of, portions
 from p2pledger.records.vault import Vault, names_of
-from p2pledger.store.errors import StoreUnavailable
-from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.vault.objects import CorruptObject, MemoryStore
-from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.wire import MEMBER_FRAME_BYTES_MAX, FetchRecords, RecordsReply
+from p2pledger.records.wire.connection import VaultAddress, open_vault
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.records.wire.wire import MEMBER_FRAME_BYTES_MAX, FetchRecords, RecordsReply
+from p2pledger.service.database.errors import StoreUnavailable
 
 Judge = Callable[[ReleaseRequest, AccountKey], Awaitable[Code]]
 """A function that asks the custodian's own node whether it would release shares to this reader now."""

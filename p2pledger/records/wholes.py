@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterable
 
 from msgspec import structs
 
-from p2pledger.fhir.kept_protection import Restricted
 from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
+from p2pledger.health.fhir.kept_protection import Restricted
 from p2pledger.primitives.codec import Value
 
 

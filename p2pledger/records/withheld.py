@@ -1,6 +1,6 @@
 """The list of records that a vault gives to no reader, because they are more sensitive than their labels say.
 
-A record is named as BATCH/INDEX, and is never taken off the list. `custodian/withheld.py` has a home's list.
+A record is named as BATCH/INDEX, and is never taken off the list. `custodian/reads/withheld.py` has a home's list.
 """
 
 import os
@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from p2pledger.home.files import make_folder, sync_folder
 from p2pledger.primitives.errors import StoreError
-from p2pledger.storage.files import make_folder, sync_folder
 
 
 class Withheld(Protocol):

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from p2pledger.client.links import Node
     from p2pledger.client.organisations import AllMembers, KeyedMember, LaterMember
     from p2pledger.client.requests import Asker
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
     from p2pledger.primitives.ids import AccountKey
     from p2pledger.sdk.node_locator import NodeLocator
@@ -84,7 +84,8 @@ class Connector:
 
     def founding(self) -> "VerifiedGenesis":
         """Load the genesis from --genesis or from the home. Raise ConfigError if it is unusable."""
-        from p2pledger.node.home.home import Layout, load_founding
+        from p2pledger.home.home import load_founding
+        from p2pledger.home.layout import Layout
 
         if self.genesis_file is None:
             founding = load_founding(Layout(self._home_folder()))
@@ -290,7 +291,7 @@ class Connector:
         This is the result of `signer`, unless `signers` lists the organisation's next account key instead of its
         current key.
         """
-        from p2pledger.node.home.home import load_seed
+        from p2pledger.home.home import load_seed
         from p2pledger.primitives.crypto import SigningKey
 
         present = self.signer()
@@ -400,7 +401,7 @@ class Connector:
 def load_genesis(file: Path) -> "VerifiedGenesis":
     """Read and verify a signed genesis file. Raise ConfigError if it is unusable."""
     from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
 
     try:
         return VerifiedGenesis(parse_genesis(read_bounded(file, GENESIS_BYTES_MAX)))
@@ -410,13 +411,13 @@ def load_genesis(file: Path) -> "VerifiedGenesis":
 
 def account_key(home: "Home") -> "SigningKey":
     """Return the home's account key, or the newer one that another machine has put into a shared database."""
-    from p2pledger.node.home.home import load_seed
+    from p2pledger.home.home import load_seed
     from p2pledger.primitives.crypto import SigningKey
 
     home.office()  # This says what to do if the organisation's keys are kept elsewhere.
     if not home.config.store.url:
         return SigningKey(load_seed(home.layout.account_present))
-    from p2pledger.custodian.account_key import current_account
+    from p2pledger.custodian.two_machines.account_key import current_account
 
     return current_account(home)
 

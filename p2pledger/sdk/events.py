@@ -25,8 +25,8 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.requests import FAULTS
 from p2pledger.health.deployed.calls import ContractEmitted
 from p2pledger.health.deployed.changes import ContractChanged
-from p2pledger.health_wire.api import AccountReply, GetAccount
-from p2pledger.health_wire.feed_api import Cursor
+from p2pledger.health.wire.api import AccountReply, GetAccount
+from p2pledger.health.wire.feed_api import Cursor
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.primitives.ids import Height

@@ -17,11 +17,11 @@ from pathlib import Path
 
 from p2pledger.chain.receipt import ChainReceipt, Executed
 from p2pledger.health.deployed.calls import ContractCall
+from p2pledger.home.files import sync_folder
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Height, TransactionId
-from p2pledger.storage.files import sync_folder
 
 FORMAT = 1
 IN_MEMORY_MAX = 20_000

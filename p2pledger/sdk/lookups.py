@@ -15,8 +15,8 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import AccountKey, NodeId
+from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.sdk.connector import Connector
-from p2pledger.vault.connection import VaultAddress
 from p2pledger.wallet.keyring import PersonKeys
 
 

@@ -23,12 +23,12 @@ from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Node, open_links
 from p2pledger.client.requests import FAULTS, Asker
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
+from p2pledger.home.address_book import read_address_book, update_address_book
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unreachable
 from p2pledger.primitives.ids import NodeId
-from p2pledger.storage.address_book import read_address_book, update_address_book
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient

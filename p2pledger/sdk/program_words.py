@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from difflib import get_close_matches
 from typing import get_args
 
-from p2pledger.audit.words import PURPOSES
 from p2pledger.chain.genesis import OrganisationKind
 from p2pledger.contracts.checker import check
 from p2pledger.contracts.comparisons import Comparison, Subject, find_comparisons
@@ -18,6 +17,7 @@ from p2pledger.health.policies import expansion
 from p2pledger.health.policies.named_purposes import as_named
 from p2pledger.health.vocabulary import IdentityKind, Role
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.records.audit.words import PURPOSES
 
 WORDS: Mapping[Subject, tuple[str, ...]] = {
     "purpose": get_args(Purpose),

@@ -8,17 +8,17 @@ from typing import NamedTuple
 
 import trio
 
-from p2pledger.audit import words
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.policies import refusal_of
 from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.health_wire.dry_run_api import Foresee, ForeseeReply
-from p2pledger.node.home.home import write_new
+from p2pledger.health.wire.dry_run_api import Foresee, ForeseeReply
+from p2pledger.home.files import write_new
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.records.audit import words
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import RecordMismatch, ask_for, tell
 from p2pledger.records.tickets import Ticket, Tickets

@@ -19,7 +19,7 @@ from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.consent.contracts import Consent, role_handle
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import ActorKind, RevokeReason, Role
-from p2pledger.health_wire.contract_api import ROWS_MAX
+from p2pledger.health.wire.contract_api import ROWS_MAX
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.sdk.calls import Calls, check_call_id, new_call_id

@@ -13,7 +13,7 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Node
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.node.home.home import Home, home_path
+from p2pledger.home.home import Home, home_path
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.sdk.connector import account_key, load_genesis

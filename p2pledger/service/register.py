@@ -12,8 +12,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import replace_file
+from p2pledger.home.config import Address
+from p2pledger.home.files import replace_file
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.service.runner import Serve, Service
 

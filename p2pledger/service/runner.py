@@ -22,13 +22,13 @@ import trio
 from prometheus_client import CollectorRegistry
 
 from p2pledger import __version__
-from p2pledger.node.config import Address
-from p2pledger.node.monitoring.logs import Level, configure_logs
-from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
-from p2pledger.node.process import become_daemon
-from p2pledger.node.systemd import run_watchdog, tell
+from p2pledger.home.config import Address
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.service.jobs import JobBoard, Work, current_board, repeat
+from p2pledger.service.logs import Level, configure_logs
+from p2pledger.service.ops_server import HealthBoard, HealthFacts, OpsServer
+from p2pledger.service.process import become_daemon
+from p2pledger.service.systemd import run_watchdog, tell
 
 POST_EVERY_S = 0.5
 RESTART_S = 5.0

@@ -25,6 +25,7 @@ from p2pledger.health.consent.contracts import (
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.credentials import CredentialIssue
 from p2pledger.health.identity.directory import IdentityRegister, IdentityResume, IdentitySuspend
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.vocabulary import IdentityKind
 from p2pledger.primitives import limits
@@ -32,7 +33,6 @@ from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis
-from p2pledger.rules import KNOWN
 from p2pledger.sim.consortium import WALL_START_MS, seeded_key
 from p2pledger.sim.history import History
 from p2pledger.sim.workload import Workload

@@ -20,9 +20,9 @@ from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.deployed import keys, proposals
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.health.deployed.changes import Deploy
+from p2pledger.health.protocol_versions import four, three
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.rules import four, three
 from p2pledger.sim.consortium import organisation
 from p2pledger.sim.deployed.people import People
 from p2pledger.sim.deployed.programs import DEFAULT_NAME, Programs

@@ -10,10 +10,10 @@ from p2pledger.engine.archive import ArchivePart, StoredOutcomes, archive_head, 
 from p2pledger.engine.events import Archive
 from p2pledger.engine.messages import PastReply
 from p2pledger.moved import names_of
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
+from p2pledger.node.storage.sign_floor import Floor
 from p2pledger.primitives.ids import Bytes16, Epoch, Height, View
 from p2pledger.sim.checker.ledgers import CheckedNode
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
-from p2pledger.storage.sign_floor import Floor
 
 FLOOR_EVERY_HEIGHTS = 64
 """The number of heights after which a real node's driver raises the sign floor."""

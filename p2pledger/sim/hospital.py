@@ -22,6 +22,7 @@ from p2pledger.health.identity import credentials, directory
 from p2pledger.health.identity.credentials import CredentialIssue, Group
 from p2pledger.health.identity.directory import IdentityRegister, IdentityResume, IdentitySuspend
 from p2pledger.health.key_release.release_receipts import Released, ReleaseReceipt
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.vocabulary import IdentityKind
 from p2pledger.primitives.codec import Record
@@ -29,7 +30,6 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis
-from p2pledger.rules import KNOWN
 from p2pledger.sim.clinic import COMPARTMENTS, HOUR_MS, Person, hospital_of
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.votes import Voters

@@ -46,6 +46,8 @@ from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody, PutJournal
 from p2pledger.engine.retention import Retention
 from p2pledger.engine.statesync.install import install_staged_state
 from p2pledger.engine.vote_checks import SPARES_FROM_VERSION
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore, together
+from p2pledger.node.storage.staging import MemoryStagingStore
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
@@ -58,8 +60,6 @@ from p2pledger.sim.home import FLOOR_EVERY_HEIGHTS, Copy, SignFloorState, last_i
 from p2pledger.sim.instances import Instance
 from p2pledger.sim.situations import Situations
 from p2pledger.state.view import Writes
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore, together
-from p2pledger.storage.staging import MemoryStagingStore
 
 if TYPE_CHECKING:
     from p2pledger.sim.adversaries.base import Adversary

@@ -113,7 +113,7 @@ def first_rules_of(workload: Workload) -> int:
     """
     # A real node with its own application imports this module, and must not load the health application.
     from p2pledger.health.application import HealthApplication
-    from p2pledger.rules import KNOWN
+    from p2pledger.health.protocol_versions import KNOWN
 
     if workload.first_rules is not None:
         return workload.first_rules
@@ -124,7 +124,7 @@ def first_rules_of(workload: Workload) -> int:
 
 def runs_health(workload: Workload, rules: int) -> bool:
     """Return whether a workload runs the health application that nodes have for this protocol version."""
-    from p2pledger.rules import KNOWN
+    from p2pledger.health.protocol_versions import KNOWN
 
     return type(workload.rulebook.get(rules)) is type(KNOWN.get(rules))
 

@@ -10,9 +10,9 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import Card, VerifiedGenesis
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.consensus.chain_recovery import check_history
+from p2pledger.home.files import put_private, read_private
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError
 from p2pledger.primitives.ids import ChainId
-from p2pledger.storage.files import put_private, read_private
 
 
 def check_offer(genesis: NextGenesis, old: EpochConfigs, own: bytes, told: ChainId | None = None) -> Card:

@@ -16,7 +16,7 @@ from p2pledger.health.enrolment.status import decode_status
 from p2pledger.health.identity.credentials import Credential
 from p2pledger.health.identity.directory import decode_identity
 from p2pledger.health.vocabulary import Role
-from p2pledger.health_wire.patient_api import ConsentStateReply, GetConsentState, IdentityState, MergedConsentsReply
+from p2pledger.health.wire.patient_api import ConsentStateReply, GetConsentState, IdentityState, MergedConsentsReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected

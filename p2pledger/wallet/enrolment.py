@@ -4,11 +4,11 @@ import secrets
 from collections.abc import Iterable, Sequence
 from hashlib import blake2b
 
-from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.health.consent.contracts import ConsentGrant
 from p2pledger.health.consent.purposes import Purpose, objected_to
 from p2pledger.health.enrolment.claims import ClaimOffer
 from p2pledger.health.enrolment.contracts import CUSTODIAL, PatientEnrol
+from p2pledger.health.fhir.pcf import FOREVER_MS
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.ids import AccountKey, Millis

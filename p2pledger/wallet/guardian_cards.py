@@ -8,8 +8,8 @@ once no recovery is expected.
 import os
 from pathlib import Path
 
+from p2pledger.home.files import create_private, make_private_folder, sync_folder
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.storage.files import create_private, make_private_folder, sync_folder
 from p2pledger.wallet.guardians import GuardianCard
 
 
@@ -24,7 +24,9 @@ def patients_at(card: GuardianCard, organisation: bytes) -> list[bytes]:
 
 
 class GuardianCards:
-    """A directory of copies, as earlier releases keep it. `custodian/guardian_copies.py` imports a home's."""
+    """A directory of copies, as earlier releases keep it. `custodian/wallet_recovery/guardian_copies.py` imports a
+    home's.
+    """
 
     def __init__(self, root: Path, organisation: bytes) -> None:
         self._root, self._organisation = root, organisation

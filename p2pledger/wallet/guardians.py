@@ -36,6 +36,10 @@ from p2pledger.health.identity.guardian_state import (
     unfreeze_bytes,
 )
 from p2pledger.health.key_release.recovery_release import RecoverRequest, RecoveryOpening, recovery_label
+from p2pledger.health.threshold.capsule import CAPSULE_BYTES_MAX
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.key_release import AccessContext, OpenedKey
+from p2pledger.health.threshold.long_term import LongTerm
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Shape, decode, encode
@@ -43,10 +47,6 @@ from p2pledger.primitives.crypto import Domain, SigningKey, sha256, signed_bytes
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Bytes64, ChainId, Millis
 from p2pledger.primitives.json_text import read_json, read_members
-from p2pledger.threshold.capsule import CAPSULE_BYTES_MAX
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.key_release import AccessContext, OpenedKey
-from p2pledger.threshold.long_term import LongTerm
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 _TEXT_BYTES_MAX = 1024 * 1024

@@ -8,8 +8,8 @@ forms.
 from collections.abc import Callable
 from pathlib import Path
 
+from p2pledger.home.files import create_private, make_private_folder, read_private
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.storage.files import create_private, make_private_folder, read_private
 from p2pledger.wallet.passphrase import Strength, is_sealed, seal, unseal
 
 _FORMAT = "p2pledger/sealed-key/1"

@@ -22,11 +22,11 @@ from msgspec import Meta
 from p2pledger.client.encryption import Algorithm
 from p2pledger.health.identity.directory import IdentityRegister
 from p2pledger.health.vocabulary import IdentityKind
+from p2pledger.home.files import create_private, make_private_folder, put_private, sync_folder
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32
-from p2pledger.storage.files import create_private, make_private_folder, put_private, sync_folder
 from p2pledger.wallet.keyfiles import Ask, read_key, read_secret
 from p2pledger.wallet.passphrase import Strength, seal
 from p2pledger.wallet.phrase import phrase_of, secret_of

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from p2pledger.node.home.home import read_text
+from p2pledger.home.files import read_text
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.json_text import read_json
 

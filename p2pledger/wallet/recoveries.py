@@ -11,8 +11,8 @@ from p2pledger.client.shares import ShareReplies
 from p2pledger.client.threshold_keys import newest, of_epoch
 from p2pledger.health import state_keys
 from p2pledger.health.identity.guardian_state import RecoveryStart
+from p2pledger.health.threshold.key_release import TooFewShares
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
-from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.wallet import guardians
 from p2pledger.wallet.guardians import Acceptance, GuardedPlace, GuardianAppointment, RequestedPlace
 from p2pledger.wallet.identities import OpenAs, RegisteredIdentity

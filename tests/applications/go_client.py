@@ -9,9 +9,9 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from p2pledger.api import openapi
 from p2pledger.contracts.checker.definitions import check
 from p2pledger.contracts.parser import translate
+from p2pledger.sdk.server import openapi
 
 HERE = Path(__file__).parent
 GENERATE = ["go", "tool", "oapi-codegen", "-package", "main", "-generate", "types,client", "-o", "client.go"]

@@ -12,7 +12,6 @@ from pathlib import Path
 import httpx2
 import trio
 
-from p2pledger.api.tokens import TokenFile
 from p2pledger.client.ledger import open_ledger
 from p2pledger.contracts.parser import translate
 from p2pledger.demo.cluster import Cluster, node_environ
@@ -20,6 +19,7 @@ from p2pledger.execution.governance import CastVote
 from p2pledger.health.deployed.changes import Deploy
 from p2pledger.health.deployed.proposals import ContractPropose
 from p2pledger.health.deployed.readers import ContractReadersSet, OneReader
+from p2pledger.sdk.server.tokens import TokenFile
 from p2pledger.wallet.consents import events_of, issue_credential, register_identity
 from p2pledger.wallet.keyring import Wallet
 from tests.node.ports import addresses_of, reserved

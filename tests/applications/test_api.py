@@ -11,7 +11,7 @@ import httpx2
 import pytest
 from openapi_spec_validator import validate
 
-from p2pledger.api.tokens import TokenFile
+from p2pledger.sdk.server.tokens import TokenFile
 from tests.applications.site import BEDS, Api, until
 
 pytestmark = pytest.mark.process

@@ -7,10 +7,10 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from pathlib import Path
 from threading import Thread
 
-from p2pledger.custodian.console_key import console_key
+from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext, prepare_bundle
-from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.patients.index import PeopleTable, Person
+from p2pledger.custodian.staff.console_key import console_key
 from p2pledger.demo.cluster import ProcessFailed
 from p2pledger.demo.keys import generate_threshold_key
 from p2pledger.demo.participants import A, B, DemoStage, all_clients, client_of, enter, now_ms

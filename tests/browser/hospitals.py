@@ -9,7 +9,7 @@ from typing import Any
 
 from playwright.sync_api import Browser
 
-from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.consents.cards import Cards
 from p2pledger.demo.participants import A, B, DemoStage, all_clients, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.r4_server import R4Server

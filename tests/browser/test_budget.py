@@ -8,7 +8,7 @@ import trio
 from playwright.sync_api import Page
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.i18n import LANGUAGES
+from p2pledger.health.i18n import LANGUAGES
 from p2pledger.portal.assets_path import ASSETS
 from p2pledger.wallet.consents import grant_consent
 from tests.browser.conftest import Visit

@@ -3,11 +3,11 @@
 import pytest
 from playwright.sync_api import expect
 
-from p2pledger.custodian.service.admissions import Admissions
-from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
-from p2pledger.custodian.service.patient_details import Demographics, PatientRecord
-from p2pledger.custodian.service.patient_merges import MergeRows
-from p2pledger.custodian.service.patient_reviews import ReviewRows
+from p2pledger.custodian.patients.admissions import Admissions
+from p2pledger.custodian.patients.details import Demographics, PatientRecord
+from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
+from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.patients.reviews import ReviewRows
 from p2pledger.demo.participants import A
 from p2pledger.demo.staff import tables_of
 from p2pledger.primitives.crypto import sha256

@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.custodian.restore_comparison import RESTORES, Restore
-from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.access_log.details import AccessDetails
+from p2pledger.custodian.backup.restore_comparison import RESTORES, Restore
 from p2pledger.demo.participants import A
 from p2pledger.demo.reference import charts
 from p2pledger.demo.reference.region import Plan
 from p2pledger.demo.staff import tables_of
-from p2pledger.i18n import ENGLISH
+from p2pledger.health.i18n import ENGLISH
 from p2pledger.wallet.keyring import Wallet
 from tests.browser.conftest import Visit
 from tests.browser.world import world_in

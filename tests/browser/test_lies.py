@@ -10,7 +10,7 @@ from playwright.sync_api import WebSocketRoute
 from p2pledger.demo.participants import A, B, now_ms
 from p2pledger.demo.portal import DOCTOR
 from p2pledger.health import state_keys
-from p2pledger.health_wire.bulk_read_api import GetAffairs, ValuesReply
+from p2pledger.health.wire.bulk_read_api import GetAffairs, ValuesReply
 from p2pledger.primitives.codec import encode
 from p2pledger.wallet.keyring import Wallet
 from tests.browser.conftest import Visit

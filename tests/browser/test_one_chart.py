@@ -14,8 +14,8 @@ import pytest
 from playwright.sync_api import Browser, Locator, expect
 
 from p2pledger.custodian.emergency.journal import ENTRIES
+from p2pledger.custodian.emergency.reasons import EmergencyReasons
 from p2pledger.custodian.service.database import tables_beside
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.demo.participants import A, B, client_of
 from p2pledger.demo.staff import CLERK, OFFICER, PATIENT_NUMBER, PRACTITIONER, tables_of
 from tests.browser import charts

@@ -7,7 +7,7 @@ import pytest
 from p2pledger.demo.participants import A, enter
 from p2pledger.demo.reference.launcher import until
 from p2pledger.demo.reference.region import Plan
-from p2pledger.i18n import Language
+from p2pledger.health.i18n import Language
 from p2pledger.primitives.errors import Code
 from p2pledger.records.essentials import essentials_id
 from p2pledger.wallet.keyring import Wallet

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from playwright.sync_api import Locator, expect
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.service import consent_cards
-from p2pledger.custodian.service.reader_notes import TABLE as NOTES
-from p2pledger.custodian.service.staff_credentials import personal_group
+from p2pledger.custodian.consents import cards as consent_cards
+from p2pledger.custodian.consents.reader_notes import TABLE as NOTES
+from p2pledger.custodian.staff.credentials import personal_group
 from p2pledger.demo.participants import A, B, all_clients, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.records import bundle_of
@@ -23,15 +23,15 @@ from p2pledger.demo.reference.region import Plan
 from p2pledger.demo.staff import tables_of
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ActorOpening, PolicyException, actor_commit
+from p2pledger.health.i18n import Language
 from p2pledger.health.identity.credentials import Group
-from p2pledger.i18n import Language
 from p2pledger.portal.names import sign_names
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import ask_for
-from p2pledger.vault.portal_wire import ReaderNote
+from p2pledger.records.wire.portal_wire import ReaderNote
 from p2pledger.wallet.consents import ConsentCard, decision_of, grant_consent, issue_credential, request_access
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.browser import charts

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import expect
 
-from p2pledger.custodian.service.wallet_copies import COPIES
+from p2pledger.custodian.wallet_recovery.wallet_copies import COPIES
 from p2pledger.demo.participants import A, B
 from p2pledger.demo.staff import tables_of
 from tests.browser.conftest import Visit

@@ -7,7 +7,7 @@ import msgpack
 import pytest
 from playwright.sync_api import WebSocketRoute
 
-from p2pledger.custodian.service import consent_cards
+from p2pledger.custodian.consents import cards as consent_cards
 from p2pledger.demo.participants import A, B, now_ms
 from p2pledger.demo.portal import DOCTOR, REASON
 from p2pledger.demo.records import bundle_of

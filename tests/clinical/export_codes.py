@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from p2pledger.fhir.clinical.codes import CODES, PATTERNS
+from p2pledger.health.fhir.clinical.codes import CODES, PATTERNS
 
 FILE = Path(__file__).parents[2] / "web/src/clinical/codes.json"
 

@@ -16,12 +16,6 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.fhir.clinical.alerts import alert_kind
-from p2pledger.fhir.clinical.allergies import is_negation
-from p2pledger.fhir.clinical.medicines import MedicineRecord, reconcile
-from p2pledger.fhir.clinical.results import latest_places, result_facts
-from p2pledger.fhir.clinical.status import is_current
-from p2pledger.fhir.dates import instants
 from p2pledger.gateway.api.responses.ips_rows import cells_of
 from p2pledger.gateway.operations.summary_sections import (
     OVERDUE,
@@ -31,6 +25,12 @@ from p2pledger.gateway.operations.summary_sections import (
     SummaryChart,
     SummaryRecord,
 )
+from p2pledger.health.fhir.clinical.alerts import alert_kind
+from p2pledger.health.fhir.clinical.allergies import is_negation
+from p2pledger.health.fhir.clinical.medicines import MedicineRecord, reconcile
+from p2pledger.health.fhir.clinical.results import latest_places, result_facts
+from p2pledger.health.fhir.clinical.status import is_current
+from p2pledger.health.fhir.dates import instants
 from tests.clinical.export_codes import FILE, exported
 
 TABLE = json.loads(Path(__file__).with_name("cases.json").read_text("utf-8"))

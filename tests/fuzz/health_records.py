@@ -12,20 +12,20 @@ from nacl.secret import SecretBox
 
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.custodian.ingest.split_by_patient import Charts
-from p2pledger.fhir.meta import with_meta
-from p2pledger.fhir.own_tables import read_table, read_value_set
-from p2pledger.fhir.pcf import read_consent, read_ended
-from p2pledger.fhir.spans import extract_bundle, extract_ndjson
 from p2pledger.gateway.config import GatewayConfig, validate_config
 from p2pledger.gateway.operations.consents import WrittenConsent
 from p2pledger.gateway.operations.cursors import Cursors, PageCursor
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.requests import parse
 from p2pledger.gateway.writes.stored import parse_resource
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.meta import with_meta
+from p2pledger.health.fhir.own_tables import read_table, read_value_set
+from p2pledger.health.fhir.pcf import read_consent, read_ended
+from p2pledger.health.fhir.spans import extract_bundle, extract_ndjson
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.json_text import read_json
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.keyring import Patient
 from tests import consents
 from tests.fuzz.judging import Decoder

@@ -9,30 +9,30 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from p2pledger.audit.accounting import Suspension
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.chain.genesis import sign_card
 from p2pledger.client.drafts import Draft
 from p2pledger.client.export import chain_in, read_export, verify_export, verify_line
-from p2pledger.custodian.service.patient_index import read_people
-from p2pledger.custodian.service.staff_list import read_staff
+from p2pledger.custodian.patients.index import read_people
+from p2pledger.custodian.staff.staff_list import read_staff
 from p2pledger.health.identity.did import parse_did, parse_key_url
 from p2pledger.health.records.commitments import RecordProof, RecordRef
-from p2pledger.network.certificates import make_certificate
-from p2pledger.node.config import Address, load_config
-from p2pledger.node.genesis.ceremony import render_config
-from p2pledger.node.genesis.files import (
+from p2pledger.home.config import Address, load_config
+from p2pledger.home.founding_files import (
     MemberSignature,
     card_from_json,
     card_to_json,
     signature_from_json,
     signature_to_json,
 )
+from p2pledger.network.certificates import make_certificate
+from p2pledger.node.genesis.ceremony import render_config
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError
 from p2pledger.primitives.ids import AccountKey, Millis, NodeId, Nonce, Signature
 from p2pledger.primitives.table import read_rows
 from p2pledger.primitives.text import text_of
 from p2pledger.records import lost_labels
+from p2pledger.records.audit.accounting import Suspension
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.consent_names import Names
 from p2pledger.wallet import guardians

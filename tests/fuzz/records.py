@@ -20,7 +20,7 @@ _WITHOUT_RECORDS = (
     "p2pledger.cli",
     "p2pledger.demo",
     "p2pledger.gateway",
-    "p2pledger.http",
+    "p2pledger.service.http",
     "p2pledger.sim",
 )
 

@@ -15,20 +15,20 @@ from p2pledger.consensus.journal import JournalRecord
 from p2pledger.engine.messages import PeerMessage, parse_message
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.health.registry import AnyOperation, decode_event, decode_operations
-from p2pledger.health_wire import api
-from p2pledger.health_wire.api import NODE
+from p2pledger.health.threshold.one_time import OneTimeCapsule, read_capsule
+from p2pledger.health.wire import api
+from p2pledger.health.wire.api import NODE
 from p2pledger.network.certificates import check_certificate, make_certificate
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
 from p2pledger.network.link import PeerHello, check_hello
 from p2pledger.node.maintenance import snapshot
+from p2pledger.node.storage.environment import seal as sealed
+from p2pledger.node.storage.environment import unseal
 from p2pledger.primitives.codec import Shape, decode, encode
 from p2pledger.primitives.errors import InvalidInput, PeerFault, ProofError, UnknownRules, UnusableStore
 from p2pledger.primitives.ids import NodeId
+from p2pledger.records.wire import wire as vault
 from p2pledger.sim.consortium import found
-from p2pledger.storage.environment import seal as sealed
-from p2pledger.storage.environment import unseal
-from p2pledger.threshold.one_time import OneTimeCapsule, read_capsule
-from p2pledger.vault import wire as vault
 from tests.fuzz.judging import Decoder
 from tests.fuzz.records import LIMIT, every_kind, read_any, sample_of, write_any
 from tests.fuzz.town import asked_chain, simulated

@@ -11,9 +11,9 @@ import msgspec
 from msgspec import inspect as shapes
 
 from p2pledger.cli.main import root
-from p2pledger.custodian.service.staff_rules import StaffRules
+from p2pledger.custodian.staff.list_rules import StaffRules
 from p2pledger.gateway.config import GatewayConfig
-from p2pledger.node.config import Config
+from p2pledger.home.config import Config
 
 FILES = {"config": Config, "gateway": GatewayConfig, "staff": StaffRules}
 _NO_CHARTS = ("api", "medicine", "vitals", "wallet")

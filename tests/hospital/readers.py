@@ -16,7 +16,7 @@ from bench.gateway.hospital import Hospital, made, small_server, standing
 from bench.gateway.replay import Replay
 from p2pledger.client.access_marks import stem_of
 from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.access_log.details import AccessDetails
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import MEMBERS

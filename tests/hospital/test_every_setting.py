@@ -16,8 +16,8 @@ from p2pledger.demo.reference.clients import Console, admission, send_adt
 from p2pledger.demo.reference.launcher import until
 from p2pledger.demo.reference.region import Plan, open_region
 from p2pledger.demo.staff import CLERK, PEOPLE, PRACTITIONER, STAFF_LIST
-from p2pledger.node.config import read_toml
-from p2pledger.node.settings_editor import toml_text
+from p2pledger.home.config import read_toml
+from p2pledger.home.settings_editor import toml_text
 from tests.hospital.knobs import Setting, Values, all_knobs
 
 pytestmark = pytest.mark.slow

@@ -14,16 +14,16 @@ import trio
 
 from bench.gateway.clients import Ask, Client, client
 from bench.gateway.hospital import Hospital, made, small_server, standing
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import A, B
 from p2pledger.demo.r4_server import R4Server, sample
 from p2pledger.demo.service import DemoVaultService, vault_service
-from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.gateway.config import FILE
 from p2pledger.gateway.wiring import open_custodian_client
+from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.wallet.consents import Scope
 from p2pledger.wallet.keyring import Wallet

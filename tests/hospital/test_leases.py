@@ -13,11 +13,11 @@ import pytest
 import trio
 
 from bench.gateway.hospital import Hospital, made, small_server, standing
-from p2pledger.audit.leases import CheckedLease, check_leases
 from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.access_log.details import AccessDetails
 from p2pledger.demo.cluster import Cluster
 from p2pledger.health.access.leases import is_opening
+from p2pledger.records.audit.leases import CheckedLease, check_leases
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 from tests.unit.gateway.lease_steps import STEPS
 from tests.unit.gateway.place import HOUR_MS, observation

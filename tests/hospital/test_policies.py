@@ -7,7 +7,7 @@ import pytest
 from p2pledger.execution.governance import CastVote
 from p2pledger.health.deployed.proposals import ContractPropose
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
-from p2pledger.health_wire.api import ConsentsReply, GetConsents
+from p2pledger.health.wire.api import ConsentsReply, GetConsents
 from p2pledger.primitives.errors import Rejected
 from p2pledger.wallet.consents import grant_consent, revoke_consent
 from tests.hospital.test_leases import ward_in

@@ -22,7 +22,7 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES, free_port
 from p2pledger.demo.participants import MEMBERS
 from p2pledger.gateway.config import FILE
-from p2pledger.node.config import ENV_PREFIX
+from p2pledger.home.config import ENV_PREFIX
 from tests.hospital.readers import WILL
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("hospital")]

@@ -35,11 +35,11 @@ from p2pledger.engine.ports import (
     ReserveSerials,
     TakeJournal,
 )
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.memory import MemoryLedgerStore
+from p2pledger.node.storage.rules import journal_key
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BatchId, Epoch, Height, NodeId, Signature, ValidatorId, View
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.memory import MemoryLedgerStore
-from p2pledger.storage.rules import journal_key
 from tests.interfaces.chains import (
     CHAIN,
     GENESIS,

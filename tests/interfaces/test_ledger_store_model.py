@@ -13,10 +13,10 @@ from p2pledger.chain.block import Header
 from p2pledger.consensus.journal import BlockRecord, CommittedRecord, VoteRecord
 from p2pledger.consensus.messages import same_statement, slot
 from p2pledger.engine.ports import KeepCertificate, LedgerWrite, ReserveSerials
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BatchId, Height
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.memory import MemoryLedgerStore
 from tests.interfaces.chains import (
     CHAIN,
     GENESIS,

@@ -7,8 +7,8 @@ import pytest
 
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
-from p2pledger.vault.bucket import BucketStore
-from p2pledger.vault.objects import DirectoryStore, MemoryStore, ObjectStore
+from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.records.objects.objects import DirectoryStore, MemoryStore, ObjectStore
 from tests.s3 import BUCKET, serving
 
 pytestmark = pytest.mark.slow

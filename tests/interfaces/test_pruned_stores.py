@@ -8,11 +8,11 @@ import pytest
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.pruned import PrunedBatch, PrunedTransaction
 from p2pledger.engine.ports import PruningStep, PutPruned, StateFlush
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height, NodeId, Signature
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
-from p2pledger.storage.state_store import LmdbStateStore
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, append, body, chain_of, commit_of, fill, outcome
 
 Ledger: TypeAlias = LmdbLedgerStore | MemoryLedgerStore

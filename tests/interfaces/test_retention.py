@@ -7,10 +7,10 @@ import pytest
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.engine.ports import LetGo, PutPruned, StateFlush, TakeBack
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.state_store import LmdbStateStore
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, append, body, chain_of, commit_of, fill, outcome
 from tests.interfaces.test_pruned_stores import LEFT, Ledger, State, kind, ledger, reopened, state
 

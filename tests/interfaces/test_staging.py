@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from p2pledger.engine.ports import StagingStore
+from p2pledger.node.storage.staging import LmdbStagingStore, MemoryStagingStore
 from p2pledger.primitives.ids import ChainId
-from p2pledger.storage.staging import LmdbStagingStore, MemoryStagingStore
 
 CHAIN = ChainId(bytes(32))
 

@@ -8,11 +8,11 @@ import pytest
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.engine.ports import StateFlush, StateStore
+from p2pledger.node.storage.memory import MemoryStateStore
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height
 from p2pledger.state.view import Writes
-from p2pledger.storage.memory import MemoryStateStore
-from p2pledger.storage.state_store import LmdbStateStore
 from tests.interfaces.chains import CHAIN, outcome
 
 Store: TypeAlias = LmdbStateStore | MemoryStateStore

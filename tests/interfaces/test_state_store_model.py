@@ -11,11 +11,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.engine.ports import StateFlush, StateSnapshot
+from p2pledger.node.storage import write_buffer
+from p2pledger.node.storage.memory import MemoryStateStore
+from p2pledger.node.storage.state_store import LmdbStateStore
+from p2pledger.node.storage.write_buffer import ROW_BYTES
 from p2pledger.primitives.ids import Height
-from p2pledger.storage import write_buffer
-from p2pledger.storage.memory import MemoryStateStore
-from p2pledger.storage.state_store import LmdbStateStore
-from p2pledger.storage.write_buffer import ROW_BYTES
 from tests.interfaces.chains import CHAIN, outcome
 from tests.unit.storage.both_buffers import BUFFERS, use_buffer
 

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from p2pledger.chain.block import Header, StateRoot
 from p2pledger.engine.ports import KeepCertificate, LetGo, TakeBack, Thin
+from p2pledger.node.storage.block_reader import reading_blocks
+from p2pledger.node.storage.environment import Environment
+from p2pledger.node.storage.header_packs import kept_certificates, pack_headers, unpack_headers
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.errors import ConfigError, StoreError, UnusableStore
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.block_reader import reading_blocks
-from p2pledger.storage.environment import Environment
-from p2pledger.storage.header_packs import kept_certificates, pack_headers, unpack_headers
-from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, append, body, certificate, header
 from tests.interfaces.test_pruned_stores import Ledger, kind, ledger, reopened
 

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.sensitivity import LABELS, excluded
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.sensitivity import LABELS, excluded
+from p2pledger.health.fhir.spans import ExtractedResource
 from tests.labelled.charts import charts
 
 PARTS = ("tuning", "held_out")

@@ -19,8 +19,8 @@ from pathlib import Path
 from zipfile import ZipFile
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.code_systems import LOINC, RXNORM, SNOMED
-from p2pledger.fhir.code_tables import judge
+from p2pledger.health.fhir.code_systems import LOINC, RXNORM, SNOMED
+from p2pledger.health.fhir.code_tables import judge
 
 ICD_10_CM, ICD_9_CM = "http://hl7.org/fhir/sid/icd-10-cm", "http://hl7.org/fhir/sid/icd-9-cm"
 CCS_SENSITIVE = {5, 9, 61, 174, *range(176, 197), *range(650, 663), 670}

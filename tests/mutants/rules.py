@@ -5,7 +5,7 @@ import tomllib
 from collections.abc import Iterator
 
 from p2pledger.execution.contract import Application, Contracts
-from p2pledger.rules import _CONTRACTS, KNOWN
+from p2pledger.health.protocol_versions import _CONTRACTS, KNOWN
 from tests.mutants.mutant import FOLDER, ROOT
 
 FIRST_VERSION = 4

@@ -13,7 +13,7 @@ import pytest
 
 from p2pledger.execution.governance import Periods, Ready
 from p2pledger.health.access.leases import LeaseClose
-from p2pledger.rules import three, two
+from p2pledger.health.protocol_versions import three, two
 from tests.mutants import rules
 from tests.mutants.mutant import LINES_MAX, ROOT, Mutant, load_all
 from tests.mutants.report import load_found, page

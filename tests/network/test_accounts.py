@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from p2pledger.client.links import Links, Node
-from p2pledger.health_wire.api import NODE as DIALECT
-from p2pledger.health_wire.api import (
+from p2pledger.health.wire.api import NODE as DIALECT
+from p2pledger.health.wire.api import (
     AccountReply,
     Challenge,
     GetAccount,
@@ -20,7 +20,7 @@ from p2pledger.health_wire.api import (
     Reply,
     SubmitMany,
 )
-from p2pledger.health_wire.feed_api import Subscribe
+from p2pledger.health.wire.feed_api import Subscribe
 from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX
 from p2pledger.network.authentication import account_of, make_hello
 from p2pledger.network.clients import ClientServer, Decided, Session

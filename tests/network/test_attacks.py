@@ -7,7 +7,7 @@ import pytest
 import trio
 from trio.testing import MockClock, memory_stream_pair, wait_all_tasks_blocked
 
-from p2pledger.health_wire.api import Challenge, Hello
+from p2pledger.health.wire.api import Challenge, Hello
 from p2pledger.network import authentication, certificates, connection, frame
 from p2pledger.network.authentication import check_hello, make_hello
 from p2pledger.network.budget import Rates

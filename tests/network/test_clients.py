@@ -11,8 +11,8 @@ import trio.testing
 
 from p2pledger.chain.receipt import executed
 from p2pledger.client.connection import ClientConnection, connect
-from p2pledger.health_wire import api
-from p2pledger.health_wire.api import (
+from p2pledger.health.wire import api
+from p2pledger.health.wire.api import (
     Accepted,
     AccountReply,
     AwaitReceipt,

@@ -3,7 +3,7 @@
 import pytest
 
 from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.health_wire.api import CurrentReply, Failure, Reply
+from p2pledger.health.wire.api import CurrentReply, Failure, Reply
 from p2pledger.network.client_version import declared_version, declaring_nonce
 from p2pledger.network.fork import PROBE, TLS_RECORD_BYTES, Fork
 from p2pledger.network.frame import FrameDecoder

@@ -12,13 +12,13 @@ from p2pledger.consensus.messages import Prepare, statement
 from p2pledger.network.connection import authenticated
 from p2pledger.network.conversation import Conversation
 from p2pledger.network.transport import TLS_TO_SIGNERS, UNIX
+from p2pledger.node.signer.connection import SignerConnection, open_signer
+from p2pledger.node.signer.journal_store import SignerStore
+from p2pledger.node.signer.port import SignerPort
+from p2pledger.node.signer.wire import AwaitTurn, SignedReply, SignStatements, SpeakFor, TurnFree, VoiceGiven
 from p2pledger.primitives.crypto import SigningKey, verify
 from p2pledger.primitives.errors import ConfigError, Rejected
 from p2pledger.primitives.ids import BlockHash, Bytes16, Epoch, Height, ValidatorId, View
-from p2pledger.signer.connection import SignerConnection, open_signer
-from p2pledger.signer.journal_store import SignerStore
-from p2pledger.signer.port import SignerPort
-from p2pledger.signer.wire import AwaitTurn, SignedReply, SignStatements, SpeakFor, TurnFree, VoiceGiven
 from tests.network.stage import CHAIN, Member, member
 
 KEY = SigningKey(b"k" * 32)

@@ -6,8 +6,8 @@ from random import Random
 import pytest
 import trio
 
-from p2pledger.health_wire import api
-from p2pledger.health_wire.api import ConsentsReply, GetConsents, Reply, Request
+from p2pledger.health.wire import api
+from p2pledger.health.wire.api import ConsentsReply, GetConsents, Reply, Request
 from p2pledger.network.clients import ClientServer, ClientSettings, Session
 from p2pledger.network.connection import authenticated
 from p2pledger.network.frame import encode_frame

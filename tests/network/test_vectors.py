@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 from p2pledger.engine.messages import BatchRequest, LiveLinks, PeerMessage, Status, parse_message
-from p2pledger.health_wire.api import Accepted, Challenge, Failure, GetAccount, Reply, Request, Submit, Welcome
+from p2pledger.health.wire.api import Accepted, Challenge, Failure, GetAccount, Reply, Request, Submit, Welcome
 from p2pledger.network.authentication import check_hello, hello_statement, make_hello
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.frame import PING, FrameDecoder, Tag, encode_frame

@@ -15,8 +15,8 @@ from p2pledger.cli.main import main
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.node_account import NodeAccount
 from p2pledger.node.keys.share_release import ShareReleaseHandler
-from p2pledger.storage.release_entries import ReleaseLog
-from p2pledger.storage.share_files import ShareFiles
+from p2pledger.node.storage.release_entries import ReleaseLog
+from p2pledger.node.storage.share_files import ShareFiles
 
 CEREMONY = (
     "before seed",

@@ -13,7 +13,7 @@ from p2pledger.cli.main import main
 from p2pledger.demo.cluster import Cluster
 from p2pledger.execution.contract import Application
 from p2pledger.execution.governance import Periods
-from p2pledger.rules import KNOWN, four, three, two
+from p2pledger.health.protocol_versions import KNOWN, four, three, two
 
 PERIODS = Periods(notice_ms=1_000, own_ms=1_000)
 

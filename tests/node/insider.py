@@ -12,11 +12,11 @@ from p2pledger.client.connection import connect
 from p2pledger.consensus.messages import Certificate, Message, Signed, statement
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.messages import Agreement, Inquiry, InquiryAnswer, parse_message
-from p2pledger.health_wire.api import BlockReply, GetBlock, GetStatus, StatusReply
+from p2pledger.health.wire.api import BlockReply, GetBlock, GetStatus, StatusReply
+from p2pledger.home.home import Home
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.network.link import LinkSettings, exchange_hellos
 from p2pledger.network.tls import peer_contexts
-from p2pledger.node.home.home import Home
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import PeerFault, Unavailable

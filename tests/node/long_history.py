@@ -21,8 +21,8 @@ from p2pledger.engine.lines.packing import pack_step
 from p2pledger.engine.retention import Retention
 from p2pledger.health import state_keys
 from p2pledger.health.access import log
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
-from p2pledger.node.home.home import Home
 from p2pledger.primitives import limits
 from p2pledger.wallet.keyring import PersonKeys
 from tests.node.repeated_leases import RepeatedLeases

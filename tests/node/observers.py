@@ -5,9 +5,9 @@ from pathlib import Path
 
 from p2pledger.client.links import Node
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
+from p2pledger.home.home import load_node_keys
 from p2pledger.node.genesis.ceremony import CreatedMember, free_ports, init_observer
-from p2pledger.node.home.home import load_node_keys
 from p2pledger.primitives.ids import NodeId
 
 ANYWHERE = Address("127.0.0.1", 0)

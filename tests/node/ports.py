@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from p2pledger.demo.cluster import Cluster
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 
 
 @contextmanager

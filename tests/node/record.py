@@ -19,7 +19,7 @@ import time
 import urllib.request
 from pathlib import Path
 
-from p2pledger.storage.environment import compacted
+from p2pledger.node.storage.environment import compacted
 
 TARGET = Path(__file__).with_name("released.tar.xz").resolve()
 HEIGHT = 105

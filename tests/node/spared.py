@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from p2pledger.node.genesis.ceremony import free_ports, render_config
 from tests.node.ports import reserved
 

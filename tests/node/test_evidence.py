@@ -7,9 +7,9 @@ from p2pledger.consensus.journal import EvidenceRecord
 from p2pledger.consensus.messages import Prepare, Signed, statement
 from p2pledger.engine.evidence import evidence_of
 from p2pledger.engine.ports import PutJournal
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, View
-from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.node.health import agree, until
 
 pytestmark = pytest.mark.process

@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 
 from p2pledger.demo.cluster import Cluster, Member
+from p2pledger.home.home import Home, load_founding
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import CreatedMember, _addresses, render_config
-from p2pledger.node.home.home import Home, Layout, load_founding
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.node.forked import run_forked
 from tests.node.health import height, hospital, load, reaches, until
 from tests.node.ports import addresses_of, reserved

@@ -35,11 +35,11 @@ from p2pledger.engine.messages import (
     Transfer,
 )
 from p2pledger.health.identity.credentials import CredentialIssue
-from p2pledger.health_wire.api import Outcomes, SubmitMany
+from p2pledger.health.wire.api import Outcomes, SubmitMany
+from p2pledger.home.home import Home
 from p2pledger.network.frame import Tag, encode_frame
 from p2pledger.network.link import encode_hello
 from p2pledger.network.pending_connections import receive_first
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, Refused, Rejected

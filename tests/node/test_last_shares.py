@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from p2pledger.demo.cluster import Cluster
-from p2pledger.fhir.spans import extract_bundle
+from p2pledger.health.fhir.spans import extract_bundle
 from tests.node.health import PATIENCE_S
 from tests.node.readers import sharing_comes
 from tests.node.terminal import Terminal

@@ -7,8 +7,8 @@ from datetime import datetime
 import pytest
 import trio
 
-from p2pledger.node.home.home import Home
-from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.home.home import Home
+from p2pledger.node.storage.state_store import LmdbStateStore
 from tests.node.long_history import cluster_with_many_lines
 from tests.node.ports import addresses_of, reserved
 from tests.node.terminal import Terminal

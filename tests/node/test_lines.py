@@ -18,11 +18,11 @@ from p2pledger.engine.lines.store import LineStore, loose_rows
 from p2pledger.execution.logs import line_key
 from p2pledger.health import state_keys
 from p2pledger.health.access.log_format import PatientLogs
-from p2pledger.health_wire.held_lines_api import GetHeldLines, HeldLinesReply
+from p2pledger.health.wire.held_lines_api import GetHeldLines, HeldLinesReply
+from p2pledger.home.home import Home
 from p2pledger.network.lines_api import CheckLines, LineStatusReply
-from p2pledger.node.home.home import Home
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import ProofError, Rejected, Unavailable
-from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.wallet.keyring import Wallet, create_wallet
 from tests.node.health import logged, metric_becomes
 from tests.node.long_history import cluster_with_lines

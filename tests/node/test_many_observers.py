@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.demo.cluster import Cluster
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from p2pledger.node.genesis.ceremony import CreatedMember, render_config
 from tests.node.governed import start_governed
 from tests.node.health import until

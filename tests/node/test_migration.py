@@ -22,7 +22,7 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.execution.governance import CastVote, Propose
 from p2pledger.execution.proposals import RulesChange
 from p2pledger.health import state_keys
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.home.sizes import home_sizes
 from p2pledger.wallet.keyring import PersonKeys
 from tests.node.governed import start_governed

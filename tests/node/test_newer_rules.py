@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.home.home import Home
 from p2pledger.network.link import PeerHello
 from p2pledger.network.peers import Peer, PeerLinks
-from p2pledger.node.home.home import Home
 
 pytestmark = pytest.mark.process
 

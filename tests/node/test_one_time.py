@@ -10,7 +10,7 @@ import trio
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.threshold_keys import newest_table
 from p2pledger.demo.cluster import Cluster
-from p2pledger.fhir.spans import extract_bundle
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.primitives.errors import Unavailable
 from tests.node.health import PATIENCE_S, quiet, until
 from tests.node.terminal import Terminal

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.demo.cluster import Cluster, Member, node_environ
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from p2pledger.node.genesis.ceremony import CreatedMember, render_config
 from tests.node.governed import start_governed
 from tests.node.health import until

@@ -10,7 +10,7 @@ import sys
 import pytest
 import trio
 
-from p2pledger.node.home.home import Layout
+from p2pledger.home.layout import Layout
 from p2pledger.node.node import POST_EVERY_S
 from tests.node.health import agree, hospital, load, logged
 

@@ -12,8 +12,9 @@ import trio
 
 from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.demo.cluster import Cluster, Member
+from p2pledger.home.home import load_founding
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import CreatedMember, render_config
-from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.ids import Epoch, View
 from tests.node.health import until
 from tests.node.terminal import Terminal

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from p2pledger.demo.cluster import Cluster
+from p2pledger.health.threshold.key_release import TooFewShares
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.threshold.key_release import TooFewShares
 from tests.alerts import shows
 from tests.node.dying import CEREMONY, RELEASE, start_dying
 from tests.node.health import metric_becomes, until

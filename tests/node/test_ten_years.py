@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from p2pledger.node.genesis.ceremony import CreatedMember, free_ports, render_config
 from p2pledger.primitives import limits
 from tests.node.health import logged, until

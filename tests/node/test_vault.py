@@ -15,8 +15,8 @@ import pytest
 import trio
 
 from p2pledger.demo.cluster import Cluster
+from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.vault import Vault, names_of
-from p2pledger.vault.objects import DirectoryStore
 from tests.node.health import PATIENCE_S, until
 from tests.node.test_records import Clinic, clinic_of, ended
 from tests.unit.fhir.samples import bundle

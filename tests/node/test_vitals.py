@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from p2pledger.applications.vitals.minutes import GatewayFolder
 from p2pledger.demo.cluster import Cluster
-from p2pledger.vitals.minutes import GatewayFolder
 from tests.node.terminal import Terminal
 
 pytestmark = pytest.mark.process

@@ -16,7 +16,7 @@ from starlette.routing import Mount
 from p2pledger.demo.r4_server import R4Server
 from p2pledger.demo.reference.systems import receive_mail
 from p2pledger.demo.sign_in import PasswordlessProvider
-from p2pledger.http.server import serve_at
+from p2pledger.service.http.server import serve_at
 from tests.hospital.two_machines import network
 from tests.namespaces import issue_certificate, sh
 from tests.operators import first_patient, procedures

@@ -5,8 +5,8 @@ import time
 from collections import defaultdict
 from datetime import datetime
 
-from p2pledger.custodian.backup import Backups
-from p2pledger.node.home.home import Home
+from p2pledger.custodian.backup.vault import Backups
+from p2pledger.home.home import Home
 from p2pledger.records.manifest import open_manifest
 from tests.orders.consortium import CUSTODIAN
 from tests.orders.processes import Failure, run

@@ -9,7 +9,7 @@ import socket
 from dataclasses import dataclass
 from pathlib import Path
 
-from p2pledger.node.settings_editor import store_setting
+from p2pledger.home.settings_editor import store_setting
 from tests.orders.processes import Daemon, run, succeed, until
 
 FOUNDERS = {"city": "hospital", "lakeside": "hospital", "insurer": "insurer", "agency": "agency"}

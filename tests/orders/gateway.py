@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
 from p2pledger.demo.issuer import Issuer
-from p2pledger.node.settings_editor import store_setting
+from p2pledger.home.settings_editor import store_setting
 from tests.orders.consortium import get, reserve_port
 from tests.orders.processes import Daemon, note, until
 

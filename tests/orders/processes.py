@@ -23,17 +23,17 @@ import p2pledger
 from p2pledger.cli.main import main
 from p2pledger.custodian import daemon
 from p2pledger.engine import empty_blocks, retention
+from p2pledger.health.threshold import dkg
 from p2pledger.node import node
 from p2pledger.node.monitoring import line_copies
 from p2pledger.primitives import limits
 from p2pledger.service import runner
-from p2pledger.threshold import dkg
 
 PATIENCE_S = 120
 """How long anything may take. It is far above what a busy machine needs, so only a fault reaches it."""
 PHASE_MS = 6_000
 _LIBC, _PR_SET_PDEATHSIG = ctypes.CDLL(None), 1
-_NOT_NEEDED = ("p2pledger.__main__", "p2pledger.chaos", "p2pledger.demo", "p2pledger.sim")
+_NOT_NEEDED = ("p2pledger.__main__", "p2pledger.demo.chaos", "p2pledger.demo", "p2pledger.sim")
 
 
 class Failure(Exception):

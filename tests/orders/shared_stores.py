@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from p2pledger.node.settings_editor import store_setting
+from p2pledger.home.settings_editor import store_setting
 from tests.orders.consortium import reserve_port
 from tests.orders.gateway import FOLDER
 from tests.orders.processes import succeed

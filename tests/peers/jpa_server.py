@@ -11,7 +11,7 @@ from typing import Any
 import httpx2
 
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.http.client import client
+from p2pledger.service.http.client import client
 from p2pledger.wallet.consents import Scope
 from tests.peers import chart
 from tests.unit.gateway.place import place_in

@@ -7,8 +7,8 @@ import sys
 import pytest
 import trio
 
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.wallet.keyring import Custodian
 from tests.peers.conftest import java
 from tests.unit.custodian.adt_feed import MRN, Feed

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.http.client import client
+from p2pledger.service.http.client import client
 from tests.peers.conftest import BUILT, java
 from tests.peers.jpa_server import jpa_server
 from tests.unit.gateway.enrolling import MRN, first_day, hospital_in, link, peer_activity, person

@@ -3,7 +3,7 @@
 import httpx2
 import pytest
 
-from p2pledger.fhir.code_systems import LOINC, RXNORM, SNOMED
+from p2pledger.health.fhir.code_systems import LOINC, RXNORM, SNOMED
 from p2pledger.primitives.errors import InvalidInput
 from tests.peers.conftest import BUILT, java
 from tests.peers.jpa_server import jpa_server

@@ -10,7 +10,7 @@ from joserfc.jwk import ECKey, KeySet, RSAKey
 from msgspec.structs import replace
 
 from p2pledger.gateway.config import OAuthSection
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 from tests.peers.test_peers import provided
 from tests.unit.gateway.place import Place
 

@@ -9,8 +9,8 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.audit.balp import audit_bundle
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.records.audit.balp import audit_bundle
 from tests.consents import KINDS
 from tests.peers.conftest import java
 from tests.unit.audit import test_balp

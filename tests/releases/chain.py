@@ -28,18 +28,18 @@ from p2pledger.execution.governance import CastVote, ProposalMade, Ready
 from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.consent.contracts import ConsentGrant
 from p2pledger.health.identity.credentials import CredentialIssue, Group
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.health.registry import decode_event
 from p2pledger.health.threshold_key.key_keeper import SecretName
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import CreatedMember
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import opened_stores
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, refusal_of
 from p2pledger.primitives.ids import View
-from p2pledger.rules import KNOWN
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 from tests.unit.execution.ledger import HOUR_MS, hash32, id16

@@ -13,7 +13,7 @@ from typing import Any, get_args
 from msgspec import inspect
 from msgspec.structs import asdict
 
-from p2pledger.health_wire.api import Reply
+from p2pledger.health.wire.api import Reply
 from p2pledger.primitives.codec import Record
 
 _PACKAGES = ("p2pledger.chain", "p2pledger.execution", "p2pledger.health")

@@ -9,7 +9,7 @@ from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, BytesMessage, Request
 
 from p2pledger.client.verify import check_log_reply
-from p2pledger.health_wire.api import Challenge, LogReply
+from p2pledger.health.wire.api import Challenge, LogReply
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import Tag
 from p2pledger.primitives.codec import decode, encode

@@ -4,9 +4,9 @@ from typing import get_args
 
 import pytest
 
-from p2pledger import rules
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.execution.evidence import ValidatorEvidence
+from p2pledger.health import protocol_versions as rules
 from p2pledger.health.event_versions import EVENT_TAGS, events_for
 from p2pledger.health.registry import AnyEvent, AnyOperation
 from tests.releases import scenario

@@ -16,9 +16,10 @@ import trio
 from bench.gateway.programs import Program
 from p2pledger.demo.cluster import Cluster, Member, node_environ
 from p2pledger.demo.gateway import free_port
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
+from p2pledger.home.home import load_founding
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import CreatedMember
-from p2pledger.node.home.home import Layout, load_founding
 from tests.node.forked import run_forked
 from tests.node.health import until
 from tests.node.ports import addresses_of, reserved

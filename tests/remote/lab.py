@@ -14,8 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from pkgutil import resolve_name
 
-from p2pledger.chaos import isolation
-from p2pledger.chaos.namespaces import Namespaces, address, prefix, run_command
+from p2pledger.demo.chaos import isolation
+from p2pledger.demo.chaos.namespaces import Namespaces, address, prefix, run_command
 
 ROOT = Path(__file__).parents[2]
 HOSTS = 3

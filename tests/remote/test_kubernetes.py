@@ -12,7 +12,7 @@ import pytest
 from bench.remote.kubernetes import Deployment, manifests, render
 from bench.run import load_results
 from bench.scenario import load, overridden
-from p2pledger.chaos.namespaces import address, prefix
+from p2pledger.demo.chaos.namespaces import address, prefix
 from p2pledger.primitives.errors import InvalidInput
 from tests.remote.lab import ROOT, Lab, run_case, until
 

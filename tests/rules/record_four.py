@@ -18,9 +18,9 @@ from msgspec.structs import replace
 
 from p2pledger import __version__
 from p2pledger.execution import epoch_configs
+from p2pledger.health.protocol_versions import four
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.rules import four
 from tests.rules import record
 from tests.rules.record_three import play_scenes, run_tests, save, size_of
 from tests.rules.record_two import Recorder

@@ -19,12 +19,12 @@ from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Rulebook
 from p2pledger.execution.execute import BlockEffects, execute_block
 from p2pledger.health.access.contracts import AccessDecided
+from p2pledger.health.protocol_versions import four, one, three, two
 from p2pledger.health.registry import decode_event
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height, Millis
-from p2pledger.rules import four, one, three, two
 from p2pledger.state import tree
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING

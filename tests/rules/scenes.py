@@ -6,12 +6,12 @@ from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.execution.proposals import RulesChange, SeatsChange
 from p2pledger.health.medicines.contracts import LotRecall, PackPut, PackReceive, PackShip, PackShipVoid, UnitsMove
 from p2pledger.health.medicines.trade_keys import TradeKeyStop, sign_terms
+from p2pledger.health.protocol_versions import two
 from p2pledger.health.records.versions import RecordSupersede, Revision
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Epoch, Height
-from p2pledger.rules import two
-from p2pledger.threshold.participant import seeded
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.execution.members import Members, newcomer, removal
 from tests.unit.execution.test_following_seats import GovernedWorld

@@ -15,16 +15,16 @@ from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody, PutJournal
 from p2pledger.execution import epoch_configs
 from p2pledger.execution.contract import LedgerHistory
 from p2pledger.health import pruning
+from p2pledger.health.protocol_versions import one, two
 from p2pledger.health.upgrade import marker, next_charter
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.maintenance import snapshot
 from p2pledger.node.maintenance.resync import stopped
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, UnknownRules
 from p2pledger.primitives.ids import AccountKey, Epoch, Height, Millis, Nonce, TransactionId, View
 from p2pledger.primitives.merkle import root_of_hashes
-from p2pledger.rules import one, two
-from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.unit.execution.ledger import key
 from tests.unit.health.world import BERG, SEE, TAL, WALD, World
 from tests.unit.node.lone import Lone, lone_node

@@ -13,13 +13,13 @@ from p2pledger.engine.proposals import Selection, build
 from p2pledger.execution.contract import Call, Outcome
 from p2pledger.health.application import HealthApplication
 from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.health.protocol_versions import one
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import Epoch, Height
-from p2pledger.rules import one
 from p2pledger.sim.application import RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.state.view import StateView, Writes
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.unit.engine.test_checkpoints import BATCH, FOUNDING, pooled
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import PATIENT, World

@@ -3,8 +3,8 @@
 import pytest
 
 from p2pledger.execution.evidence import ValidatorEvidence
+from p2pledger.health.protocol_versions import four
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import four
 from tests.rules.replay import reached, recorded, versions_of
 from tests.rules.test_one import NOT_OF_CONTRACTS
 from tests.rules.test_two import NEW_NOT_OF_CONTRACTS, NOW_OF_CONTRACTS

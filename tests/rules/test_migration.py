@@ -12,7 +12,7 @@ from p2pledger.execution import epoch_configs
 from p2pledger.execution.execute import execute_block
 from p2pledger.health import state_keys
 from p2pledger.health.access import break_glass
-from p2pledger.rules.three import RULES
+from p2pledger.health.protocol_versions.three import RULES
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
 from tests.rules.replay import Chain, recorded, replay

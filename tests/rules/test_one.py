@@ -5,9 +5,9 @@ from typing import get_args
 import pytest
 
 from p2pledger.execution.evidence import ValidatorEvidence
+from p2pledger.health.protocol_versions import four, one, three, two
 from p2pledger.health.registry import AnyOperation
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import four, one, three, two
 from tests.rules.replay import reached
 
 RELEASED = {*range(13), *range(20, 28), *range(40, 56), 58, *range(60, 64), 67, 70, 80, *range(85, 90), *range(96, 103)}
@@ -39,7 +39,9 @@ def test_every_block_of_the_release_comes_to_the_same_root() -> None:
 
 
 def test_the_chains_carry_out_every_operation_of_rules_1() -> None:
-    """A new one belongs to rules 2 (`rules/two.py`): here it would change what nodes of the release make of a block."""
+    """A new one belongs to rules 2 (`health/protocol_versions/two.py`): here it would change what nodes of the release
+    make of a block.
+    """
     done = {kind for kind in reached("one", 1) if isinstance(kind, type)}
     assert done == {*one.CONTRACTS, ValidatorEvidence}
 

@@ -5,8 +5,8 @@ block.
 import pytest
 
 from p2pledger.execution.evidence import ValidatorEvidence
+from p2pledger.health.protocol_versions import two
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import two
 from tests.rules.replay import reached, recorded
 from tests.rules.test_one import NOT_OF_CONTRACTS
 

@@ -9,11 +9,11 @@ from p2pledger.cli.main import exit_status
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.proposals import Selection, build
 from p2pledger.node.chain_recovery import new_chain
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, UnknownRules
 from p2pledger.sim.application import RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.unit.engine.test_checkpoints import FOUNDING
 
 MEMBERS = [member.node for member in FOUNDING.validators.members]

@@ -34,10 +34,10 @@ from p2pledger.consensus.messages import (
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, PutJournal
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Epoch, Height, Millis, ValidatorId, View
 from p2pledger.sim.consortium import found
-from p2pledger.storage.memory import MemoryLedgerStore
 
 LETTERS = "abcdefghijklm"
 

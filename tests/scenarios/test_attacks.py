@@ -17,8 +17,8 @@ from p2pledger.consensus.tally import VoteTally
 from p2pledger.consensus.view_change import ViewChanges
 from p2pledger.consensus.window import Window
 from p2pledger.engine.ports import PutJournal
+from p2pledger.node.storage import rules
 from p2pledger.primitives.errors import StoreError
-from p2pledger.storage import rules
 from tests.attack import Check, Without
 from tests.scenarios.stage import Stage
 

@@ -9,11 +9,11 @@ import pytest
 
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.custodian.ingest.seal import IngestContext, PreparedBatch, prepare_bundle
+from p2pledger.health.protocol_versions import one
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, Millis, Nonce
 from p2pledger.records.manifest import compartments_of
-from p2pledger.rules import one
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World

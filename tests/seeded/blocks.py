@@ -22,6 +22,7 @@ from p2pledger.engine.messages import RangeReply, SyncBlock
 from p2pledger.engine.proposals import OriginWindows, Verdict, judge, select
 from p2pledger.engine.sync import Syncer, Unproven, check_range
 from p2pledger.execution.windows import WINDOW, UsedNumbers
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import InvalidInput
@@ -29,7 +30,6 @@ from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height, Millis
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.core.host import block_on
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.seeded.voices import EPOCH, Voices, noise, require
 
 NOW = WALL_START_MS

@@ -26,12 +26,12 @@ from p2pledger.engine.node_account import NodeAccount
 from p2pledger.engine.origin_quota import OriginQuota
 from p2pledger.engine.timers import Timers
 from p2pledger.execution.execute import NOT_INDEXED, BlockEffects
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import BatchId, BlockHash, Height, Millis, NodeId, Nonce, View
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS, seeded_key
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.seeded.voices import CONSORTIUM, EPOCH, Voices, noise, require
 
 JUNK = {Code.E_TOO_LARGE, Code.E_UNKNOWN_KIND, Code.E_ALONE, Code.E_UNKNOWN_SENDER}

@@ -19,10 +19,10 @@ from p2pledger.consensus.messages import Message, Prepare, Signed
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.ids import BlockHash, Height, ValidatorId, View
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.core.host import block_on
-from p2pledger.storage.memory import MemoryLedgerStore
 from tests.seeded.story import Story
 from tests.seeded.voices import EPOCH, Voices, require
 from tests.seeded.witness import Witness

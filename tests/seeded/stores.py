@@ -12,11 +12,11 @@ from p2pledger.chain.block import Header
 from p2pledger.consensus.journal import BlockRecord, CommittedRecord, VoteRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody, PutJournal
+from p2pledger.node.storage.memory import MemoryLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, Height, View
 from p2pledger.sim.core.host import block_on
-from p2pledger.storage.memory import MemoryLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
 from tests.seeded.voices import EPOCH, Voices, require
 
 STEPS = 40

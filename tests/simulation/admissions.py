@@ -20,9 +20,9 @@ from p2pledger.health.enrolment.status import NO_KEY, status_of
 from p2pledger.health.identity import directory
 from p2pledger.health.identity.credentials import CredentialIssue
 from p2pledger.health.identity.directory import IdentityRegister
+from p2pledger.health.protocol_versions import three
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey, sha256
-from p2pledger.rules import three
 from p2pledger.sim.workload import Workload
 
 if TYPE_CHECKING:

@@ -18,10 +18,10 @@ from p2pledger.client.members import membership
 from p2pledger.execution.contract import Application
 from p2pledger.execution.governance import CastVote, Periods, ProposalMade, Propose
 from p2pledger.execution.proposals import Change, SeatsChange
+from p2pledger.health.protocol_versions import KNOWN, two
+from p2pledger.home.founding_files import card_from_json
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import init_member, install_genesis
-from p2pledger.node.genesis.files import card_from_json
-from p2pledger.node.home.home import Home
-from p2pledger.rules import KNOWN, two
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.wallet.consents import events_of
 from tests.simulation.homes import NAMES, Running, World

@@ -15,10 +15,10 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.health import state_keys, trials, vitals
 from p2pledger.health.medicines import contracts as medicines_contracts
 from p2pledger.health.medicines import stock
+from p2pledger.health.protocol_versions import one
 from p2pledger.health.registry import decode_event
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import one
 from p2pledger.sim import Workload, World
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.state.view import Writes

@@ -13,9 +13,9 @@ import trio
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
 from p2pledger.engine.events import Now
+from p2pledger.home.home import Home
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import opened_stores
 from p2pledger.node.node import MemberNode
 from p2pledger.primitives.crypto import SigningKey

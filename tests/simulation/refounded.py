@@ -16,10 +16,10 @@ from p2pledger.chain.continuation import NextGenesis, SignedNextGenesis
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import VerifiedGenesis, encode, parse_genesis
 from p2pledger.consensus.chain_recovery import rival_tip, voters_of
+from p2pledger.home.home import Home
 from p2pledger.node.chain_recovery import new_chain
 from p2pledger.node.chain_recovery.closing_statement import ClosingStatementFile, close
 from p2pledger.node.genesis.ceremony import combine_signatures, init_member
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.wallet.chain_recovery import check_known, check_offer

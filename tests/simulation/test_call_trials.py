@@ -10,8 +10,6 @@ from typing import get_args
 import pytest
 import trio
 
-from p2pledger.api.problems import problem_of
-from p2pledger.api.replies import refusal_problem
 from p2pledger.chain.genesis import OrganisationKind
 from p2pledger.client import contracts
 from p2pledger.contracts.parser import translate
@@ -23,7 +21,7 @@ from p2pledger.health.access.quotas import Refusals
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.deployed.changes import Deploy
 from p2pledger.health.vocabulary import IdentityKind, Role
-from p2pledger.health_wire.contract_api import TrialReply, TryCall
+from p2pledger.health.wire.contract_api import TrialReply, TryCall
 from p2pledger.node.client_port.call_trials import CallTrialHandler
 from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.server import Server
@@ -31,6 +29,8 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, Declined, InvalidInput, Rejected
 from p2pledger.sdk.calls import Calls
 from p2pledger.sdk.journal import CallJournal
+from p2pledger.sdk.server.problems import problem_of
+from p2pledger.sdk.server.replies import refusal_problem
 from p2pledger.sim.consortium import WALL_START_MS
 from tests.simulation.test_contract_reading import founded, joined
 from tests.simulation.test_own_code import live

@@ -19,8 +19,8 @@ from p2pledger.execution.governance import CastVote
 from p2pledger.health.deployed.changes import Deploy, Retire
 from p2pledger.health.deployed.readers import ContractReadersSet, OneReader
 from p2pledger.health.identity.credentials import CredentialIssue
-from p2pledger.health_wire.contract_api import FollowContract, GetRows, RowsReply
-from p2pledger.health_wire.feed_api import Cursor, FeedReply
+from p2pledger.health.wire.contract_api import FollowContract, GetRows, RowsReply
+from p2pledger.health.wire.feed_api import Cursor, FeedReply
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.maintenance import snapshot
 from p2pledger.primitives.codec import encode

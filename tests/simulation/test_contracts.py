@@ -13,9 +13,9 @@ from examples.contracts.test_authorisations import (  # noqa: F401 - the example
 )
 from p2pledger.execution.governance import CastVote
 from p2pledger.health.deployed.calls import ContractCall
+from p2pledger.health.protocol_versions.four import FourthApplication
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
-from p2pledger.rules.four import FourthApplication
 from p2pledger.sim import Failure, Plan, World, run_plan
 from p2pledger.sim.contracts import ContractWorkload
 from p2pledger.sim.plan import draw

@@ -14,9 +14,9 @@ from click.testing import CliRunner
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.cli.main import root
 from p2pledger.execution.contract import Outcome
+from p2pledger.health.protocol_versions import one
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
-from p2pledger.rules import one
 from p2pledger.sim import Failure, Faults, Plan, Workload, World, draw, run_plan
 from p2pledger.sim.diagram import render_diagram
 from p2pledger.sim.invariants import MEANINGS, numbers_in

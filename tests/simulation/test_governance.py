@@ -12,10 +12,10 @@ from p2pledger.execution import proposals, readiness
 from p2pledger.execution.contract import Call
 from p2pledger.execution.governance import CastVote, Periods, Propose
 from p2pledger.execution.proposals import Change, ParametersChange, SeatsChange
+from p2pledger.health.protocol_versions import two
 from p2pledger.network.certificates import make_certificate
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Height, Millis, NodeId, TransactionId
-from p2pledger.rules import two
 from p2pledger.sim.campaign import demand_progress, go_through_faults
 from p2pledger.sim.consortium import organisation
 from p2pledger.sim.faults import Faults

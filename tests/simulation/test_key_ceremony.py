@@ -6,20 +6,20 @@ from random import Random
 import pytest
 
 from p2pledger.chain.validators import faults
+from p2pledger.health.protocol_versions import one
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.group import Scalar, base_times
+from p2pledger.health.threshold.participant import Participant
+from p2pledger.health.threshold.shamir import combine
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import key_duties
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import sha256
-from p2pledger.rules import one
 from p2pledger.sim import draw, run_plan
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.group import Scalar, base_times
-from p2pledger.threshold.participant import Participant
-from p2pledger.threshold.shamir import combine
 from tests.simulation.clinic import Clinic
 
 pytestmark = pytest.mark.slow

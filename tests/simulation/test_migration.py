@@ -16,8 +16,8 @@ from p2pledger.execution.governance import CastVote, Periods, Propose
 from p2pledger.execution.proposals import RulesChange
 from p2pledger.health import state_keys
 from p2pledger.health.access import migration
+from p2pledger.health.protocol_versions import KNOWN, two
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.rules import KNOWN, two
 from p2pledger.sim.consortium import WALL_START_MS
 from tests.simulation.homes import NAMES, Running, World
 from tests.unit.node.lone import lone_node

@@ -24,6 +24,9 @@ from p2pledger.engine.ports import LedgerWrite, PutJournal
 from p2pledger.health.identity.directory import IdentityRegister
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.driver import Driver
+from p2pledger.node.storage import environment
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.log_file import LogFile
 from p2pledger.primitives.errors import Code, Divergence, InvalidInput
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.clinic import Person, hospital_of
@@ -33,9 +36,6 @@ from p2pledger.sim.whole.homes import Setup
 from p2pledger.sim.whole.nodes import Nodes, run_seed, run_trouble
 from p2pledger.sim.whole.trouble import Hazards, Trouble, draw
 from p2pledger.sim.workload import Registers
-from p2pledger.storage import environment
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.log_file import LogFile
 from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow

@@ -19,11 +19,11 @@ from p2pledger.client.members import membership
 from p2pledger.contracts.parser import translate
 from p2pledger.execution.governance import CastVote
 from p2pledger.health.deployed.changes import Deploy, Retire
+from p2pledger.home.home import Home
 from p2pledger.hospital.network_page import describe_proposals
 from p2pledger.node.chain_recovery import new_chain
 from p2pledger.node.chain_recovery.closing_statement import close
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance import snapshot
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode

@@ -11,8 +11,8 @@ from p2pledger.contracts.checker import check
 from p2pledger.health.consent import purposes
 from p2pledger.health.consent.proxies import DeceasedMark
 from p2pledger.health.identity.credentials import Credential
+from p2pledger.health.protocol_versions import four
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import four
 from p2pledger.sim import InvariantBroken, Plan, draw, run_plan
 from p2pledger.sim.checker.consents import UNJUDGED, codes, policies, scopes
 from p2pledger.sim.consent_story import ConsentStory

@@ -14,6 +14,7 @@ from p2pledger.engine.diagnosis import ProblemKind
 from p2pledger.engine.retention import Retention
 from p2pledger.engine.statesync import pruned_blocks, serve
 from p2pledger.node.maintenance.archives import verify_archive
+from p2pledger.node.storage.archives import archives_in
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import Height
@@ -21,7 +22,6 @@ from p2pledger.sim.faults import Faults
 from p2pledger.sim.node import SimNode
 from p2pledger.sim.whole.machine import Machine
 from p2pledger.sim.world import World
-from p2pledger.storage.archives import archives_in
 from tests.simulation.test_transfers import AWAY, lives
 from tests.simulation.ward import Ward, running
 

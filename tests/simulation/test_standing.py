@@ -7,7 +7,7 @@ import trio
 
 from p2pledger.client.verify import proven_state
 from p2pledger.execution.keys import caught
-from p2pledger.health_wire.api import GetState, StateReply
+from p2pledger.health.wire.api import GetState, StateReply
 from p2pledger.network.clients import Session
 from tests.simulation.ward import NAMED_S, Ward, running
 

@@ -10,13 +10,13 @@ from structlog.testing import capture_logs
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.engine.diagnosis import ProblemKind
 from p2pledger.health.key_release.policy import ReleaseEntry
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.key_release import AccessContext
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Bytes16, Bytes32, Millis, Nonce, Signature
 from p2pledger.sim.application import Put
 from p2pledger.sim.whole.machine import Hazards
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.key_release import AccessContext
 from tests.alerts import shows
 from tests.simulation.ward import HEALED_S, HOUR_MS, NAMED_S, Ward, running, troubles
 

@@ -18,8 +18,8 @@ from datetime import datetime
 from pathlib import Path
 from types import TracebackType
 
-from p2pledger.chaos.namespaces import Namespaces, address
-from p2pledger.node.config import Address
+from p2pledger.demo.chaos.namespaces import Namespaces, address
+from p2pledger.home.config import Address
 from p2pledger.node.genesis.ceremony import create_consortium, default_members, render_config
 
 N = 4

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from p2pledger.chain.block import Header
-from p2pledger.custodian.backup import Backups
-from p2pledger.node.home.home import Home
+from p2pledger.custodian.backup.vault import Backups
+from p2pledger.home.files import check_data_folder
+from p2pledger.home.home import Home
 from p2pledger.node.node import opened as opened_node
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.errors import ConfigError, StoreError
-from p2pledger.storage.files import check_data_folder
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.vault.objects import DirectoryStore
+from p2pledger.records.objects.objects import DirectoryStore
 from tests.alerts import shows
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, chain_of, commit_of, header
 from tests.system.conftest import sh

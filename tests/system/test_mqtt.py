@@ -8,9 +8,9 @@ import pytest
 import trio
 from paho.mqtt import publish
 
+from p2pledger.applications.vitals.mqtt import BrokerFeed, broker_at
+from p2pledger.applications.vitals.server import VitalsService
 from p2pledger.node.genesis.ceremony import free_ports
-from p2pledger.vitals.mqtt import BrokerFeed, broker_at
-from p2pledger.vitals.server import VitalsService
 from tests.unit.vitals.test_collector import START
 from tests.unit.vitals.test_minutes import folder_in
 from tests.unit.vitals.test_server import LINE

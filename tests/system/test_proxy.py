@@ -11,8 +11,8 @@ import trio
 
 from p2pledger.demo.gateway import free_port
 from p2pledger.gateway.errors import NO_UPSTREAM
-from p2pledger.http.client import client, get, post
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.client import client, get, post
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.hospital_network import HOSTS, LOGIN, Network
 
 pytestmark = pytest.mark.system

@@ -14,8 +14,8 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.client.ledger import open_ledger
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import MEMBERS, A, B, now_ms
@@ -26,13 +26,13 @@ from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian, open_custodian_client, open_gateway
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.vault.connection import VaultAddress
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
 from p2pledger.wallet.keyring import PersonKeys, Wallet, create_wallet
 from tests.unit.gateway.place import ids

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.node.home.home import Home
-from p2pledger.node.keys.hsm import HsmKey
+from p2pledger.home.home import Home
+from p2pledger.home.hsm import HsmKey
 from p2pledger.primitives.crypto import SigningKey, verify
 from p2pledger.primitives.errors import ConfigError
 from tests.unit.node.lone import home_of_one

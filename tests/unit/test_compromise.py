@@ -6,7 +6,7 @@ from typing import get_args
 import pytest
 
 from p2pledger.health.vocabulary import IdentityKind
-from p2pledger.node.home.home import KEY_NAMES
+from p2pledger.home.layout import KEY_NAMES
 from p2pledger.primitives.errors import Code
 from tests.compromise import DEEDS, KINDS, outcomes, report, table
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from p2pledger import i18n
-from p2pledger.i18n import LANGUAGES, Language
+from p2pledger.health import i18n
+from p2pledger.health.i18n import LANGUAGES, Language
 from p2pledger.primitives.errors import InvalidInput
 
 AREAS = sorted({file.parent for file in Path(i18n.__file__).parent.glob("*/*.json")})

@@ -3,9 +3,9 @@
 import pytest
 
 from p2pledger.engine.origin_quota import DECIDED_REMEMBERED
+from p2pledger.node.storage.write_buffer import TURN
 from p2pledger.primitives.limits import CHECKPOINT_TRANSACTIONS
 from p2pledger.state.memory import DERIVED_MAX, REMEMBERED_MAX
-from p2pledger.storage.write_buffer import TURN
 from tests.soak import PATIENTS, TRANSACTIONS, WARM_UP, Sample, growth_mib, report
 
 

@@ -8,12 +8,12 @@ from functools import reduce
 from pathlib import Path
 from typing import Any
 
-from p2pledger.audit.leases import first_hash, next_hash
 from p2pledger.health import state_keys
 from p2pledger.health.access import log
 from p2pledger.health.access.leases import LeaseClose, close_id
 from p2pledger.primitives.codec import encode
-from p2pledger.vault.details_wire import AccessDetail, Requestor
+from p2pledger.records.audit.leases import first_hash, next_hash
+from p2pledger.records.wire.details_wire import AccessDetail, Requestor
 from tests.unit.execution.ledger import id16
 from tests.unit.health.test_leases import GATEWAY, LEASE_ID, lease, with_gateway
 from tests.unit.health.world import PID

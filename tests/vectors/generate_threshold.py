@@ -9,9 +9,9 @@ import json
 from pathlib import Path
 from typing import Any
 
+from p2pledger.health.threshold.dkg import Deal
+from p2pledger.health.threshold.key_release import share_context
 from p2pledger.primitives.codec import encode
-from p2pledger.threshold.dkg import Deal
-from p2pledger.threshold.key_release import share_context
 from tests.unit.threshold.stage import (
     ACCESS,
     CHAIN,

@@ -2,7 +2,7 @@
 
 import json
 
-from p2pledger.rules import three, two
+from p2pledger.health.protocol_versions import three, two
 from tests.vectors.generate_enrolment import PATH, vectors
 
 

@@ -7,7 +7,7 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.portal.staff.officer.cases import Findings
 from p2pledger.portal.staff.search_log import StaffSearch
 from p2pledger.primitives.codec import encode
-from p2pledger.vault import privacy_wire as wire
+from p2pledger.records.wire import privacy_wire as wire
 
 PATH = Path(__file__).with_name("privacy.json")
 

@@ -4,12 +4,12 @@ import json
 from pathlib import Path
 
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.http.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.vault.custodian_wire import PageReply, WindowContent
-from p2pledger.vault.patient_wire import FetchOwnPart
-from p2pledger.vault.summary_wire import IdentifyPatient, ListPage, PatientKeyReply, RecordWindow
+from p2pledger.records.wire.custodian_wire import PageReply, WindowContent
+from p2pledger.records.wire.patient_wire import FetchOwnPart
+from p2pledger.records.wire.summary_wire import IdentifyPatient, ListPage, PatientKeyReply, RecordWindow
+from p2pledger.service.http.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 
 PATH = Path(__file__).with_name("summary.json")
 

@@ -8,7 +8,7 @@ import msgpack
 import pytest
 from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt
 
-from p2pledger.threshold.group import SECOND_GENERATOR
+from p2pledger.health.threshold.group import SECOND_GENERATOR
 from tests.vectors import edwards
 from tests.vectors.edwards import BASE, ORDER, Pair
 from tests.vectors.generate_threshold import PATH, vectors

@@ -8,7 +8,7 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
-from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.custodian.patients.index import PeopleTable
 from p2pledger.gateway.bulk_enrolment import BulkEnrolment
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.people import patient_lists

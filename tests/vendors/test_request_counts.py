@@ -4,7 +4,7 @@ from datetime import date, timedelta
 
 import pytest
 
-from p2pledger.http.client import client
+from p2pledger.service.http.client import client
 from tests.unit.gateway.place import observation
 from tests.vendors.hosting import vendor_place
 

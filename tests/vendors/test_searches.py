@@ -14,8 +14,8 @@ from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import BY_CATEGORY, WITHHELD, failures_among
 from p2pledger.gateway.upstream.traits import ServerSection
 from p2pledger.gateway.upstream_probe import probe
-from p2pledger.http.errors import TOO_MANY, RequestError
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.errors import TOO_MANY, RequestError
 from tests.privacy.harness.web import Response
 from tests.unit.gateway.place import observation
 from tests.vendors.hosting import client_of, mock_over

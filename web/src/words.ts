@@ -1,4 +1,4 @@
-/** Every sentence of the pages, from p2pledger/i18n. Modules that import this wait for the visitor's language. */
+/** Every sentence of the pages, from p2pledger/health/i18n. Modules that import this wait for the visitor's language. */
 
 import { loadWords, locale } from './language'
 import type english from './words/en'

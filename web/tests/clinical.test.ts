@@ -121,7 +121,7 @@ describe('a chart', () => {
   })
 
   test('has exactly one section for every type and class that a vault knows', () => {
-    const table = readFileSync(new URL('../../p2pledger/fhir/compartments.py', import.meta.url), 'utf8')
+    const table = readFileSync(new URL('../../p2pledger/health/fhir/compartments.py', import.meta.url), 'utf8')
     const pairs = [...table.matchAll(/^ {4}"([\w-]+)": "([\w-]+)",$/gm)]
     expect(pairs.length).toBeGreaterThan(30)
     for (const [, type, name] of pairs) expect(SECTIONS.filter((one) => !SELECTORS[one].priority && SELECTORS[one].classes.includes(name!) && (SELECTORS[one].types?.includes(type!) ?? true)), type).toHaveLength(1)

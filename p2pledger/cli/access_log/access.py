@@ -117,11 +117,11 @@ def request(
       p2pledger access request --wallet doctor.wallet --at "City Hospital" \\
           --card consent.card --purpose treatment
     """
-    from p2pledger.audit.disclosures import AccessStatement
     from p2pledger.cli.consents.consent_options import purpose_of
     from p2pledger.cli.consents.signing import read_card
     from p2pledger.health.records.commitments import SALT_BYTES, record_handle
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
+    from p2pledger.records.audit.disclosures import AccessStatement
     from p2pledger.wallet.consents import request_access
 
     card = None if card_file is None else read_card(card_file)
@@ -173,7 +173,7 @@ def _patient_and_compartments(
 
 def _show_answer(connection: Connection, receipt: "Receipt") -> None:
     """Show the access decision, and exit with status 4 if it is a denial."""
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
     from p2pledger.sdk.record_access import explain_decision
     from p2pledger.wallet.consents import decision_of
 
@@ -236,9 +236,9 @@ def unreviewed(connection: Connection, overdue: bool) -> None:
     One reader's accesses to one patient within eight hours are one opening, which is named after the first of them.
     Only members can ask for this list. It comes from one node, without a proof.
     """
-    from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.client.emergency_openings import openings_of
+    from p2pledger.records.audit import words
 
     async def work(ledger: "LedgerClient") -> "list[EmergencyAccess]":
         return await ledger.reviews()

@@ -15,7 +15,7 @@ from p2pledger.cli.common.output import INDEXING, progress_lines, say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.i18n import ENGLISH, Language
+from p2pledger.health.i18n import ENGLISH, Language
 from p2pledger.primitives.errors import InvalidInput, ProofError
 
 if TYPE_CHECKING:
@@ -67,8 +67,8 @@ def log(connection: Connection, pid: bytes | None) -> None:
       p2pledger audit log --wallet alice.wallet --at "City Hospital"
       p2pledger audit log --pid $PID
     """
-    from p2pledger.audit import words
     from p2pledger.client.partial_log import available_log
+    from p2pledger.records.audit import words
     from p2pledger.records.integrity import alerts_about
 
     asking, patient = connection.about(pid)
@@ -134,7 +134,7 @@ def _with_merged(
 
 
 def _say_enrolment(histories: "list[PatientHistory]", merged: "dict[bytes, PartialLog]") -> None:
-    from p2pledger.audit.enrolment_history import describe_history
+    from p2pledger.records.audit.enrolment_history import describe_history
 
     for history in histories:
         for entry in describe_history(history, "The custodian", ENGLISH):
@@ -234,9 +234,9 @@ def export(
     Example:
       p2pledger audit export log.json --pid $PID
     """
+    from p2pledger.home.files import write_new
     from p2pledger.hospital.access_details import fetch_details, fetch_gaps
     from p2pledger.hospital.log_export import PatientLogExport
-    from p2pledger.node.home.home import write_new
 
     if subjects := (study is not None) + (package is not None) + vitals:
         from p2pledger.cli.access_log.audit_extracts import proofs_of, write_extract
@@ -276,7 +276,7 @@ def export(
 def prove(connection: Connection, line: int, file: Path, pid: bytes | None) -> None:
     """Write entry number LINE of the access log to FILE, with a proof that does not reveal the other entries."""
     from p2pledger.client.export import write_line
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
 
     asking, patient = connection.about(pid)
     founding = connection.founding()
@@ -323,7 +323,7 @@ def _verdict(organisation: str, height: int, held: "RecordedEvidence | None") ->
 
 
 def _row(connection: Connection, line: "LogLine", released: str, *, proven: bool) -> dict[str, Any]:
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
 
     cards, basis = connection.members(), (line.basis, line.consent_id)
     return {
@@ -348,7 +348,7 @@ def releases(connection: Connection) -> None:
     Exits with status 5 if a share was released for an access that the chain does not know or did not allow.
     """
     from p2pledger.client.threshold_keys import audit_releases
-    from p2pledger.storage.release_entries import ReleaseLog
+    from p2pledger.node.storage.release_entries import ReleaseLog
 
     home = connection.home()
     counts: Counter[bytes] = Counter()

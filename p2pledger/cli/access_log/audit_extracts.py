@@ -2,14 +2,14 @@
 
 from pathlib import Path
 
-from p2pledger.audit.csv_table import table
-from p2pledger.audit.extracts import COLUMNS, ExtractProofs, ask_extract, extract_of
+from p2pledger.applications.extracts import COLUMNS, ExtractProofs, ask_extract, extract_of
+from p2pledger.applications.medicines.trading import at_own_node, package_names, unit_handles
+from p2pledger.applications.vitals.anchors import receipts_since
 from p2pledger.cli.common.connection import Connection, vitals_of
 from p2pledger.cli.common.output import say
-from p2pledger.medicines.trading import at_own_node, package_names, unit_handles
-from p2pledger.node.home.home import write_new
+from p2pledger.home.files import write_new
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vitals.anchors import receipts_since
+from p2pledger.records.audit.csv_table import table
 
 
 def proofs_of(connection: Connection, study: bytes | None, package: str | None, since_ms: int | None) -> ExtractProofs:

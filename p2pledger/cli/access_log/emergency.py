@@ -39,7 +39,7 @@ def seal(connection: Connection, summary: Path, recipient: str, target: Path) ->
     Give the encrypted file to that organisation.
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.node.home.home import read_bounded, write_new
+    from p2pledger.home.files import read_bounded, write_new
     from p2pledger.records.emergency import SUMMARY_BYTES_MAX, read_capsule, seal_summary
     from p2pledger.sdk.lookups import box_of
 
@@ -64,7 +64,7 @@ def store(connection: Connection, file: Path) -> None:
 
     The command first checks the patient's key on the chain.
     """
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
     from p2pledger.records.emergency import SUMMARY_BYTES_MAX
 
     summaries = _summary_store(connection)
@@ -155,14 +155,14 @@ def status(connection: Connection) -> None:
 
 
 def _summary_store(connection: Connection) -> "EmergencyStore":
-    from p2pledger.custodian.upkeep import emergency_store
+    from p2pledger.custodian.two_machines.upkeep import emergency_store
 
     return emergency_store(connection.home(), tables_of(connection), connection.epochs().can)
 
 
 def _summary_store_in_outages(connection: Connection) -> "EmergencyStore":
     """Open the store, and see that this machine's copy of a shared database can stand in, even if no service runs."""
-    from p2pledger.custodian.upkeep import copy_keeper
+    from p2pledger.custodian.two_machines.upkeep import copy_keeper
 
     if (tables := tables_of(connection)).is_shared:
         copy_keeper(connection.home(), tables).prepare_for_command()

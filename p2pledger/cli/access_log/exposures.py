@@ -12,10 +12,10 @@ from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.time_display import moment
 
 if TYPE_CHECKING:
-    from p2pledger.audit.exposures import Exposure
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.log_gaps import PartialLog
     from p2pledger.custodian.service.database import Tables
+    from p2pledger.records.audit.exposures import Exposure
 
 _COLUMNS = ["pid", "line", "when", "organisation", "person", "purpose", "basis", "forbidden by", "access"]
 
@@ -43,7 +43,7 @@ def exposures(connection: Connection, pids: tuple[bytes, ...], until_ms: int | N
     Example:
       p2pledger audit exposures --until 2027-01-31
     """
-    from p2pledger.custodian.exposure_search import search_exposures
+    from p2pledger.custodian.access_log.exposure_search import search_exposures
     from p2pledger.custodian.service.database import open_tables
 
     own = connection.organisation()
@@ -72,7 +72,7 @@ def exposures(connection: Connection, pids: tuple[bytes, ...], until_ms: int | N
 
 def _own_patients(connection: Connection, tables: "Tables") -> list[bytes]:
     """Return the patients whose records this organisation's gateways or vault can hand out."""
-    from p2pledger.custodian.service.patient_index import TABLE, Person
+    from p2pledger.custodian.patients.index import TABLE, Person
     from p2pledger.primitives.codec import decode
 
     own = connection.organisation()
@@ -88,7 +88,7 @@ def _own_patients(connection: Connection, tables: "Tables") -> list[bytes]:
 
 
 def _row(connection: Connection, found: "Exposure") -> dict[str, Any]:
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
 
     line = found.line
     return {

@@ -14,10 +14,10 @@ from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 
 if TYPE_CHECKING:
-    from p2pledger.audit.leases import CheckedLease
     from p2pledger.health.access.log import LogLine
     from p2pledger.primitives.crypto import SigningKey
-    from p2pledger.vault.details_wire import AccessDetail
+    from p2pledger.records.audit.leases import CheckedLease
+    from p2pledger.records.wire.details_wire import AccessDetail
 
 _COLUMNS = ["when", "organisation", "person", "application", "what", "request", "records", "proven"]
 _LEASE_MS_MAX = 320_000
@@ -42,9 +42,9 @@ def details(connection: Connection, pid: bytes | None, vault: str | None, since_
       p2pledger audit details --wallet alice.wallet --at "City Hospital" --vault "city.example:7423=City Hospital"
       p2pledger audit details --pid $PID
     """
-    from p2pledger.audit.access_details import latest
-    from p2pledger.audit.leases import check_leases
     from p2pledger.hospital.access_details import stored_details
+    from p2pledger.records.audit.access_details import latest
+    from p2pledger.records.audit.leases import check_leases
 
     if connection.wallet_file is not None and vault is None:
         raise InvalidInput("specify the custodian's vault service, which has the details: --vault HOST:PORT=NAME")
@@ -65,8 +65,8 @@ def details(connection: Connection, pid: bytes | None, vault: str | None, since_
 
 
 def _warn_of_restores(connection: Connection, since_ms: int) -> None:
-    from p2pledger.custodian.restore_comparison import is_uncompared, restores_of
-    from p2pledger.custodian.restore_losses import period_of
+    from p2pledger.custodian.backup.restore_comparison import is_uncompared, restores_of
+    from p2pledger.custodian.backup.restore_losses import period_of
     from p2pledger.custodian.service.database import office_location
 
     if office_location(connection.home()).exists():
@@ -115,8 +115,8 @@ def _report(leases: "list[CheckedLease]") -> None:
 
 
 def _row(connection: Connection, detail: "AccessDetail") -> dict[str, Any]:
-    from p2pledger.audit import words
-    from p2pledger.audit.access_details import action_of
+    from p2pledger.records.audit import words
+    from p2pledger.records.audit.access_details import action_of
 
     who, what = detail.requestor, _WHAT.get(detail.action, action_of(detail))
     notes = {"done": "", "refused": " (refused)", "unknown": " (result unknown)"}

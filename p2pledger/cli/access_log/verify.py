@@ -38,9 +38,9 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
     Example:
       p2pledger verify log.json --genesis genesis.signed
     """
-    from p2pledger.audit.extracts import COLUMNS, is_extract, verify_extract
+    from p2pledger.applications.extracts import COLUMNS, is_extract, verify_extract
     from p2pledger.client.export import chain_in, is_line, verify_line, verify_partial_export
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
 
     chain, known = _trusted(session, genesis)
     data = read_text(file, _FILE_BYTES_MAX).encode()
@@ -80,7 +80,7 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
 
 
 def _say_line(session: CommandContext, line: "LogLine", chain: "ChainId") -> None:
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
 
     session.show(
         {

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from p2pledger.client.feed import Notice
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.event_topics import Topic
-    from p2pledger.health_wire.feed_api import Cursor
+    from p2pledger.health.wire.feed_api import Cursor
 
 KINDS = "access,consent,break-glass,recovery,erasure,integrity"
 _COLUMNS = ["next", "what", "about", "says", "proven"]
@@ -90,15 +90,15 @@ def topics_of(text: str) -> "list[Topic]":
 
 async def _tip(ledger: "LedgerClient") -> "Cursor":
     """Return the position just after the newest block, according to one node."""
-    from p2pledger.health_wire.feed_api import Cursor
+    from p2pledger.health.wire.feed_api import Cursor
     from p2pledger.primitives.ids import Height
 
     return Cursor(Height((await ledger.status()).height + 1), 0)
 
 
 def _row(notice: "Notice") -> dict[str, Any]:
-    from p2pledger.audit import words
     from p2pledger.health.event_topics import person_of
+    from p2pledger.records.audit import words
 
     return {
         "next": str(notice.next),

@@ -63,9 +63,9 @@ def names(connection: Connection, partner: str | None, take: bool, file: Path | 
     """
     import secrets
 
+    from p2pledger.applications.medicines.trading import package_names
     from p2pledger.client.encryption import seal_to
-    from p2pledger.medicines.trading import package_names
-    from p2pledger.node.home.home import read_bounded, write_new
+    from p2pledger.home.files import read_bounded, write_new
 
     place = connection.home().layout.medicine_names
     if (partner is not None or take) and file is None:
@@ -92,9 +92,9 @@ def names(connection: Connection, partner: str | None, take: bool, file: Path | 
 @with_connection
 def product(connection: Connection, gtin: str) -> None:
     """Register a product by its GTIN, as its manufacturer."""
+    from p2pledger.applications.medicines.epcis.gs1 import read_code
+    from p2pledger.applications.medicines.trading import package_names, submit_as_organisation
     from p2pledger.health.medicines.contracts import ProductRegister
-    from p2pledger.medicines.epcis.gs1 import read_code
-    from p2pledger.medicines.trading import package_names, submit_as_organisation
 
     submit_as_organisation(
         connection, ProductRegister(package_names(connection).product(read_code(f"(01){gtin}").gtin or ""))
@@ -115,13 +115,13 @@ def commission(connection: Connection, serials: Path, gtin: str, lot: str, expir
     """
     from dataclasses import replace
 
+    from p2pledger.applications.medicines.client import batches
+    from p2pledger.applications.medicines.client import commission as put
+    from p2pledger.applications.medicines.epcis.gs1 import read_code
+    from p2pledger.applications.medicines.serial_lists import read_serials
+    from p2pledger.applications.medicines.trading import pack_name, package_names
     from p2pledger.health.medicines.contracts import UnitsCommission
-    from p2pledger.medicines.client import batches
-    from p2pledger.medicines.client import commission as put
-    from p2pledger.medicines.epcis.gs1 import read_code
-    from p2pledger.medicines.serial_lists import read_serials
-    from p2pledger.medicines.trading import pack_name, package_names
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.primitives.ids import Millis
 
     naming, printed = package_names(connection), read_code(f"(01){gtin}(17){expires}(10){lot}")
@@ -152,8 +152,8 @@ def address(connection: Connection) -> None:
 
     Send it through other members' nodes with --node, because your own node would reveal whose address it is.
     """
-    from p2pledger.medicines.client import active_members, new_trade_key, next_key
-    from p2pledger.medicines.trading import at_own_node, sender_of, trader_of
+    from p2pledger.applications.medicines.client import active_members, new_trade_key, next_key
+    from p2pledger.applications.medicines.trading import at_own_node, sender_of, trader_of
 
     trader, own = trader_of(connection), at_own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
@@ -179,8 +179,8 @@ def stop(connection: Connection, address: bytes, members: tuple[str, ...], valid
     Its goods cannot move until a member gets them with 'medicine take-over'. A majority of the members, including you,
     must sign the draft with 'tx sign'.
     """
-    from p2pledger.medicines.client import stop_operation
-    from p2pledger.medicines.trading import at_own_node
+    from p2pledger.applications.medicines.client import stop_operation
+    from p2pledger.applications.medicines.trading import at_own_node
     from p2pledger.primitives.ids import AccountKey
 
     account = connection.organisation().account
@@ -202,8 +202,8 @@ def take_over(
     The address is stopped for good, and you hold its goods under your own name. A majority of the members, including
     you, must sign the draft with 'tx sign'. This needs protocol version 4.
     """
-    from p2pledger.medicines.client import take_over_operations
-    from p2pledger.medicines.trading import at_own_node
+    from p2pledger.applications.medicines.client import take_over_operations
+    from p2pledger.applications.medicines.trading import at_own_node
     from p2pledger.primitives.ids import AccountKey
 
     account = connection.organisation().account
@@ -218,8 +218,8 @@ def take_over(
 @with_connection
 def ship(connection: Connection, pack: str, to: bytes, is_return: bool) -> None:
     """Ship a case or pallet, named by the code on its label."""
+    from p2pledger.applications.medicines.trading import submit_as_holder
     from p2pledger.health.medicines.contracts import PackShip
-    from p2pledger.medicines.trading import submit_as_holder
     from p2pledger.primitives.ids import AccountKey
 
     submit_as_holder(connection, pack, lambda handle: PackShip(handle, AccountKey(to), is_return))
@@ -230,8 +230,8 @@ def ship(connection: Connection, pack: str, to: bytes, is_return: bool) -> None:
 @with_connection
 def cancel_shipment(connection: Connection, pack: str) -> None:
     """Cancel the shipment of a pack that the recipient has not received yet."""
+    from p2pledger.applications.medicines.trading import submit_as_holder
     from p2pledger.health.medicines.contracts import PackShipVoid
-    from p2pledger.medicines.trading import submit_as_holder
 
     submit_as_holder(connection, pack, PackShipVoid)
 
@@ -245,9 +245,9 @@ def receive(connection: Connection, pack: str, units: int, tell: tuple[str, ...]
     """Accept a pack that was shipped to you. The members that you --tell learn who you are, so a recall can
     reach you.
     """
+    from p2pledger.applications.medicines.client import contact
+    from p2pledger.applications.medicines.trading import submit_as_holder
     from p2pledger.health.medicines.contracts import PackReceive
-    from p2pledger.medicines.client import contact
-    from p2pledger.medicines.trading import submit_as_holder
 
     own = connection.organisation().organisation
     contacts = tuple(contact(own, connection.card(name).box) for name in tell)
@@ -261,8 +261,8 @@ def receive(connection: Connection, pack: str, units: int, tell: tuple[str, ...]
 @with_connection
 def move(connection: Connection, codes: tuple[str, ...], source: str, target: str) -> None:
     """Move packages from one pack to another."""
+    from p2pledger.applications.medicines.trading import pack_name, package_names, submit_as_holder, unit_handles
     from p2pledger.health.medicines.contracts import UnitsMove
-    from p2pledger.medicines.trading import pack_name, package_names, submit_as_holder, unit_handles
 
     naming = package_names(connection)
     units = unit_handles(naming, codes)
@@ -275,10 +275,10 @@ def move(connection: Connection, codes: tuple[str, ...], source: str, target: st
 @with_connection
 def put(connection: Connection, pack: str, into: str | None) -> None:
     """Put a case onto a new or existing pallet, or take it off its pallet."""
+    from p2pledger.applications.medicines.capture import EventPlan, PackOrder
+    from p2pledger.applications.medicines.order_execution import OrderRefused
+    from p2pledger.applications.medicines.trading import executor_of, pack_name
     from p2pledger.health.medicines.contracts import PackPut
-    from p2pledger.medicines.capture import EventPlan, PackOrder
-    from p2pledger.medicines.order_execution import OrderRefused
-    from p2pledger.medicines.trading import executor_of, pack_name
 
     executor, name = executor_of(connection), pack_name(pack)
     outer = None if into is None else executor.names.pack(pack_name(into))
@@ -294,8 +294,8 @@ def put(connection: Connection, pack: str, into: str | None) -> None:
 @with_connection
 def check(connection: Connection, codes: tuple[str, ...]) -> None:
     """Check that packages are genuine and can be dispensed. The command fails if any of them cannot."""
+    from p2pledger.applications.medicines.trading import check_packages, package_names
     from p2pledger.client.time_display import moment
-    from p2pledger.medicines.trading import check_packages, package_names
 
     naming, found = package_names(connection), check_packages(connection, codes)
     rows = [
@@ -319,9 +319,9 @@ def check(connection: Connection, codes: tuple[str, ...]) -> None:
 @with_connection
 def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
     """Dispense packages to a patient. If anything is wrong with one of them, none is dispensed."""
+    from p2pledger.applications.medicines.capture import EventPlan
+    from p2pledger.applications.medicines.trading import check_packages, executor_of, package_names, unit_handles
     from p2pledger.health.medicines.contracts import UnitsDispense
-    from p2pledger.medicines.capture import EventPlan
-    from p2pledger.medicines.trading import check_packages, executor_of, package_names, unit_handles
 
     units = unit_handles(package_names(connection), codes)
     if len(units) < len(codes):
@@ -344,8 +344,8 @@ def end(connection: Connection, codes: tuple[str, ...], how: Any) -> None:
 
     The code of a case or pallet stands for all packages inside it.
     """
+    from p2pledger.applications.medicines.trading import set_fate
     from p2pledger.health.medicines.stock import UnitStatus
-    from p2pledger.medicines.trading import set_fate
 
     set_fate(connection, codes, UnitStatus.DESTROYED if how == "destroyed" else UnitStatus.INACTIVE)
 
@@ -359,8 +359,8 @@ def hold(connection: Connection, codes: tuple[str, ...], clear: bool) -> None:
 
     The code of a case or pallet stands for all packages inside it.
     """
+    from p2pledger.applications.medicines.trading import set_fate
     from p2pledger.health.medicines.stock import UnitStatus
-    from p2pledger.medicines.trading import set_fate
 
     set_fate(connection, codes, UnitStatus.THERE if clear else UnitStatus.HELD_BACK)
 
@@ -374,9 +374,15 @@ def suspect(connection: Connection, code: str) -> None:
     A package is suspect if the ledger shows it as unknown, already dispensed, destroyed or decommissioned, or held by
     somebody else.
     """
+    from p2pledger.applications.medicines.client import is_with_us
+    from p2pledger.applications.medicines.trading import (
+        at_own_node,
+        package_names,
+        submit_as_organisation,
+        trader_of,
+        unit_handles,
+    )
     from p2pledger.health.medicines.contracts import UnitSuspect
-    from p2pledger.medicines.client import is_with_us
-    from p2pledger.medicines.trading import at_own_node, package_names, submit_as_organisation, trader_of, unit_handles
 
     (unit,) = unit_handles(package_names(connection), (code,))
     trader, own = trader_of(connection), at_own_node(connection)
@@ -398,8 +404,8 @@ def suspect(connection: Connection, code: str) -> None:
 @with_connection
 def recall(connection: Connection, gtin: str, lot: str, ends: bool) -> None:
     """Recall a lot, as its manufacturer or an agency. It can then only be returned or destroyed."""
+    from p2pledger.applications.medicines.trading import lot_handle, submit_as_organisation
     from p2pledger.health.medicines.contracts import LotRecall
-    from p2pledger.medicines.trading import lot_handle, submit_as_organisation
 
     submit_as_organisation(connection, LotRecall(lot_handle(connection, gtin, lot), not ends))
     if not ends:
@@ -412,9 +418,9 @@ def recall(connection: Connection, gtin: str, lot: str, ends: bool) -> None:
 @with_connection
 def holders(connection: Connection, gtin: str, lot: str) -> None:
     """Show who holds packages of a lot. Holders appear by name if they named you with 'receive --tell'."""
-    from p2pledger.medicines.client import holders as ask
-    from p2pledger.medicines.client import opened_contact
-    from p2pledger.medicines.trading import lot_handle
+    from p2pledger.applications.medicines.client import holders as ask
+    from p2pledger.applications.medicines.client import opened_contact
+    from p2pledger.applications.medicines.trading import lot_handle
 
     wallet, handle = connection.organisation(), lot_handle(connection, gtin, lot)
     members = {member.organisation: member.name for member in connection.members()}

@@ -22,9 +22,9 @@ def alerts(connection: Connection, since_ms: int | None) -> None:
 
     The ledger has handles instead of codes. 'medicine check --output json' shows the handle of a code.
     """
-    from p2pledger.medicines.alerts import alert_heights, alerts_at
-    from p2pledger.medicines.trading import at_own_node, trader_of
-    from p2pledger.storage.block_reader import reading_blocks
+    from p2pledger.applications.medicines.alerts import alert_heights, alerts_at
+    from p2pledger.applications.medicines.trading import at_own_node, trader_of
+    from p2pledger.node.storage.block_reader import reading_blocks
 
     trader, own = trader_of(connection), at_own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)

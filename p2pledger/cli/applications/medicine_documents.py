@@ -15,7 +15,7 @@ from p2pledger.primitives.errors import InvalidInput, Refused
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from p2pledger.medicines.epcis.events import Event
+    from p2pledger.applications.medicines.epcis.events import Event
 
 
 @click.command("capture")
@@ -41,10 +41,10 @@ def capture(
 
     Each event is carried out only once. After a failure, run the command again and it resumes where it stopped.
     """
-    from p2pledger.medicines.capture import CaptureOptions, read_partners
-    from p2pledger.medicines.capture_setup import capture_job, contacts
-    from p2pledger.medicines.trading import pack_name
-    from p2pledger.node.home.home import read_text
+    from p2pledger.applications.medicines.capture import CaptureOptions, read_partners
+    from p2pledger.applications.medicines.capture_setup import capture_job, contacts
+    from p2pledger.applications.medicines.trading import pack_name
+    from p2pledger.home.files import read_text
     from p2pledger.primitives.ids import AccountKey
 
     case, receiver = None if pack is None else pack_name(pack), None if to is None else AccountKey(to)
@@ -66,7 +66,7 @@ def capture(
 @with_session
 def validate(session: CommandContext, files: tuple[Path, ...]) -> None:
     """Check EPCIS documents offline, and show each event's CBV hash ID or why the document is refused."""
-    from p2pledger.medicines.epcis.event_hash import event_id
+    from p2pledger.applications.medicines.epcis.event_hash import event_id
 
     rows: list[dict[str, object]] = []
     for file in files:
@@ -81,9 +81,9 @@ def validate(session: CommandContext, files: tuple[Path, ...]) -> None:
 
 def _read(file: Path) -> "Sequence[Event]":
     """Return the events of a file, and warn of anything else in it."""
-    from p2pledger.medicines.epcis.documents import BYTES_MAX
-    from p2pledger.medicines.epcis.xml import parse_json_or_xml
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.applications.medicines.epcis.documents import BYTES_MAX
+    from p2pledger.applications.medicines.epcis.xml import parse_json_or_xml
+    from p2pledger.home.files import read_bounded
 
     try:
         read = parse_json_or_xml(read_bounded(file, BYTES_MAX))
@@ -96,7 +96,7 @@ def _read(file: Path) -> "Sequence[Event]":
 
 def _place(event: "Event") -> str | None:
     """Return the GLN or URI of an event's read point. Raises InvalidInput for a wrong check digit."""
-    from p2pledger.medicines.epcis.identifiers import place
+    from p2pledger.applications.medicines.epcis.identifiers import place
 
     return None if event.read_point is None else place(event.read_point.id)
 
@@ -107,12 +107,12 @@ def _place(event: "Event") -> str | None:
 @with_connection
 def document(connection: Connection, code: str, xml: bool) -> None:
     """Write the captured history of a package or pack to stdout as an EPCIS document."""
-    from p2pledger.medicines.capture_setup import captured_events
-    from p2pledger.medicines.epcis.documents import write_document
-    from p2pledger.medicines.epcis.event_hash import with_ids
-    from p2pledger.medicines.epcis.gs1 import read_code
-    from p2pledger.medicines.epcis.xml import write_xml
-    from p2pledger.medicines.history import known_as, package_history
+    from p2pledger.applications.medicines.capture_setup import captured_events
+    from p2pledger.applications.medicines.epcis.documents import write_document
+    from p2pledger.applications.medicines.epcis.event_hash import with_ids
+    from p2pledger.applications.medicines.epcis.gs1 import read_code
+    from p2pledger.applications.medicines.epcis.xml import write_xml
+    from p2pledger.applications.medicines.history import known_as, package_history
 
     name = known_as(read_code(code))
     if name is None:
@@ -126,8 +126,8 @@ def document(connection: Connection, code: str, xml: bool) -> None:
 
 def now() -> str:
     """Return the current time in the format of EPCIS documents."""
+    from p2pledger.applications.medicines.capture_setup import document_time
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.medicines.capture_setup import document_time
 
     return document_time(now_ms())
 

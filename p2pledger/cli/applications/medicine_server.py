@@ -30,13 +30,13 @@ def serve(
 
     A POST accepts the options of 'medicine capture' as query parameters: to, pack, units and keepOnly=true.
     """
-    from p2pledger.medicines.capture import CaptureOptions, read_partners
-    from p2pledger.medicines.capture_setup import contacts
-    from p2pledger.node.config import Address
-    from p2pledger.node.home.home import read_text
+    from p2pledger.applications.medicines.capture import CaptureOptions, read_partners
+    from p2pledger.applications.medicines.capture_setup import contacts
+    from p2pledger.home.config import Address
+    from p2pledger.home.files import read_text
 
     try:
-        from p2pledger.medicines.server.process import run_epcis_server
+        from p2pledger.applications.medicines.server.process import run_epcis_server
     except ImportError as error:
         raise ConfigError(f"the EPCIS server needs optional libraries: {how_to_install('gateway')}") from error
     if certificate is None and Address.parse(listen).host not in ("127.0.0.1", "::1", "localhost"):
@@ -49,7 +49,8 @@ def serve(
 def _token(file: Path) -> bytes:
     import secrets
 
-    from p2pledger.node.home.home import load_seed, write_new
+    from p2pledger.home.files import write_new
+    from p2pledger.home.home import load_seed
 
     if not file.exists():
         write_new(file, secrets.token_hex(32).encode() + b"\n", 0o600)

@@ -16,13 +16,13 @@ from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
 if TYPE_CHECKING:
+    from p2pledger.applications.trials.design import DesignVersion
+    from p2pledger.applications.trials.history import StudyHistory
+    from p2pledger.applications.trials.study_folder import StudyFolder
+    from p2pledger.applications.trials.verification import StudyVerdict
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.trials import Study
     from p2pledger.primitives.codec import Record
-    from p2pledger.trials.design import DesignVersion
-    from p2pledger.trials.history import StudyHistory
-    from p2pledger.trials.study_folder import StudyFolder
-    from p2pledger.trials.verification import StudyVerdict
 
 STUDY = click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="STUDY")
 PHASES = ("enrolling", "locked", "unblinded", "reported")
@@ -53,7 +53,7 @@ def _begun(connection: Connection, files: "StudyFolder") -> "tuple[bytes, Design
     After a failed attempt, reuse the same id and design unless study.json has changed. That way the study is not
     registered twice if the first transaction still arrives. Raises InvalidInput if the study is already registered.
     """
-    from p2pledger.trials.design import read_design
+    from p2pledger.applications.trials.design import read_design
 
     text = files.text("study.json")
     study, paper = secrets.token_bytes(16), read_design(files.root, text, secrets.token_bytes(32))
@@ -76,9 +76,9 @@ def amend(connection: Connection, folder: Path, reason: str, approval: Path) -> 
     """Commit the current study.json as a new version of the design. Earlier versions stay on record."""
     from dataclasses import replace
 
+    from p2pledger.applications.trials.design import document_hash, read_design
     from p2pledger.health.trials import StudyAmend
     from p2pledger.primitives.ids import Bytes16
-    from p2pledger.trials.design import document_hash, read_design
 
     files = _folder(folder)
     number = _study(connection, files).versions + 1
@@ -127,10 +127,10 @@ def cut(
     """
     from itertools import chain
 
+    from p2pledger.applications.trials.consents import read_cards, withdrawn
+    from p2pledger.applications.trials.rows import is_read_as_windows_1252, read_rows_of
     from p2pledger.health.trials import DataCut
     from p2pledger.primitives.ids import Bytes16, Bytes32
-    from p2pledger.trials.consents import read_cards, withdrawn
-    from p2pledger.trials.rows import is_read_as_windows_1252, read_rows_of
 
     files, account = _folder(folder), connection.organisation().account
     number = _study(connection, files).cuts + 1
@@ -174,11 +174,11 @@ def analyse(
     connection: Connection, folder: Path, number: int, code: tuple[Path, ...], environment: Path, output_file: Path
 ) -> None:
     """Commit to an analysis: its code, its software environment and its results."""
+    from p2pledger.applications.trials.design import document_hash, read_object
+    from p2pledger.applications.trials.study_folder import RUN_CHARACTERS_MAX, AnalysisSummary, code_hash
     from p2pledger.health.trials import AnalysisRun
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.primitives.ids import Bytes16, Bytes32
-    from p2pledger.trials.design import document_hash, read_object
-    from p2pledger.trials.study_folder import RUN_CHARACTERS_MAX, AnalysisSummary, code_hash
 
     files = _folder(folder)
     run = _study(connection, files).analyses + 1
@@ -204,8 +204,8 @@ def analyse(
 @with_connection
 def prove(connection: Connection, folder: Path, participants: tuple[str, ...]) -> None:
     """Save the study's history with proofs in STUDY, so that anybody can verify its report offline."""
-    from p2pledger.storage.files import put_private
-    from p2pledger.trials.row_proofs import write_row_proofs
+    from p2pledger.applications.trials.row_proofs import write_row_proofs
+    from p2pledger.home.files import put_private
 
     files = _folder(folder)
     text, history = _evidence(connection, files)
@@ -248,8 +248,8 @@ def verify(session: CommandContext, report: Path, chain: bytes | None, **origina
 
     Exits with status 5 if something was changed after it was committed, or if the report departs from the design.
     """
-    from p2pledger.trials.report_check import read_report
-    from p2pledger.trials.verification import StudyOriginals, require_chain, verify_study
+    from p2pledger.applications.trials.report_check import read_report
+    from p2pledger.applications.trials.verification import StudyOriginals, require_chain, verify_study
 
     files = _folder(report.parent)
     text = files.text(report.name)
@@ -289,7 +289,7 @@ def _say_verdict(session: CommandContext, verdict: "StudyVerdict") -> None:
 
 def _say_legacy_limits(verdict: "StudyVerdict") -> None:
     """Say what the commitments made by release 0.2.0 do not cover."""
-    from p2pledger.trials.exports.legacy import DATASET_GAPS, ODM_GAPS
+    from p2pledger.applications.trials.exports.legacy import DATASET_GAPS, ODM_GAPS
 
     if verdict.legacy_cuts:
         say(
@@ -308,13 +308,13 @@ def _listed(numbers: tuple[int, ...]) -> str:
 
 
 def _folder(folder: Path) -> "StudyFolder":
-    from p2pledger.trials.study_folder import StudyFolder
+    from p2pledger.applications.trials.study_folder import StudyFolder
 
     return StudyFolder(folder)
 
 
 def _evidence(connection: Connection, files: "StudyFolder") -> "tuple[str, StudyHistory]":
-    from p2pledger.trials.history import fetch_study_history, read_history, write_history
+    from p2pledger.applications.trials.history import fetch_study_history, read_history, write_history
 
     async def work(ledger: "LedgerClient") -> str:
         return write_history(await fetch_study_history(ledger, files.study))

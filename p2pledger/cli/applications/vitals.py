@@ -17,12 +17,12 @@ from p2pledger.extras import how_to_install
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
+    from p2pledger.applications.vitals.collector import StreamMinute
+    from p2pledger.applications.vitals.exports import ExportSummary
+    from p2pledger.applications.vitals.filing import VitalsFiling
+    from p2pledger.applications.vitals.minutes import GatewayFolder
+    from p2pledger.applications.vitals.mqtt import BrokerFeed
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.vitals.collector import StreamMinute
-    from p2pledger.vitals.exports import ExportSummary
-    from p2pledger.vitals.filing import VitalsFiling
-    from p2pledger.vitals.minutes import GatewayFolder
-    from p2pledger.vitals.mqtt import BrokerFeed
 
 _DEVICES_SHOWN = 5
 
@@ -50,11 +50,11 @@ def serve(
     mqtt_ca: Path | None,
 ) -> None:
     """Receive samples from bedside monitors, and commit to them on the chain once a minute."""
+    from p2pledger.applications.vitals.process import MonitorInputs, VitalsProcess
+    from p2pledger.applications.vitals.senders import AllowedSenders
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.client.ledger import open_ledger
-    from p2pledger.node.config import Address
-    from p2pledger.vitals.process import MonitorInputs, VitalsProcess
-    from p2pledger.vitals.senders import AllowedSenders
+    from p2pledger.home.config import Address
 
     address, folder, account = Address.parse(listen), vitals_of(connection), connection.organisation().account
     nodes, epochs = connection.nodes(), connection.epochs()
@@ -71,10 +71,10 @@ def serve(
 
 
 def _feed(folder: "GatewayFolder", url: str, password_file: Path | None, authority: Path | None) -> "BrokerFeed":
-    from p2pledger.storage.files import read_private
+    from p2pledger.home.files import read_private
 
     try:
-        from p2pledger.vitals.mqtt import BrokerFeed, broker_at
+        from p2pledger.applications.vitals.mqtt import BrokerFeed, broker_at
     except ImportError as error:
         raise ConfigError(f"--mqtt needs an optional library: {how_to_install('mqtt')}") from error
     try:
@@ -97,9 +97,9 @@ def take(connection: Connection, files: tuple[Path, ...], again: bool) -> None:
     A file is CSV, NDJSON with samples or Observations, or a FHIR Bundle of Observations. If any line is refused,
     nothing is stored. Stop 'vitals serve' first.
     """
+    from p2pledger.applications.vitals.anchors import anchor_all
+    from p2pledger.applications.vitals.exports import take_exports
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.vitals.anchors import anchor_all
-    from p2pledger.vitals.exports import take_exports
 
     folder = vitals_of(connection)
     summary = take_exports(folder, files, now_ms(), again=again)
@@ -143,10 +143,10 @@ def file(connection: Connection, beds: Path, patients: Path, one_time: bool, wit
 
     Only samples that are already anchored on the chain are stored. Run this once an hour.
     """
+    from p2pledger.applications.vitals.beds import read_stays, unused_columns
+    from p2pledger.applications.vitals.filing import records_to_file
     from p2pledger.cli.records.patients import patients_given
-    from p2pledger.node.home.home import read_text
-    from p2pledger.vitals.beds import read_stays, unused_columns
-    from p2pledger.vitals.filing import records_to_file
+    from p2pledger.home.files import read_text
 
     folder, bed_list = vitals_of(connection), read_text(beds, 64 * 1024 * 1024)
     stays, known = read_stays(bed_list, beds.name), patients_given((), patients)
@@ -194,12 +194,12 @@ def _ingest(connection: Connection, records: Path, patients: Path, one_time: boo
 @with_connection
 def prove(connection: Connection, record: Path, taken: str, target: Path) -> None:
     """Write a proof of one sample in RECORD, an Observation made by 'vitals file' and saved by 'record open'."""
+    from p2pledger.applications.vitals.anchors import PROOF_BYTES_MAX, minute_with_sample
+    from p2pledger.applications.vitals.anchors import prove as write
     from p2pledger.cli.common.values import Instant
     from p2pledger.consensus.anchor import ReceiptEvidence
-    from p2pledger.node.home.home import read_text, write_new
+    from p2pledger.home.files import read_text, write_new
     from p2pledger.primitives.codec import decode
-    from p2pledger.vitals.anchors import PROOF_BYTES_MAX, minute_with_sample
-    from p2pledger.vitals.anchors import prove as write
 
     time_ms = Instant().convert(taken, None, None)
     wanted = minute_with_sample(read_text(record, PROOF_BYTES_MAX), time_ms)
@@ -222,9 +222,9 @@ def prove(connection: Connection, record: Path, taken: str, target: Path) -> Non
 @with_session
 def verify(session: CommandContext, proof: Path, chain: bytes | None) -> None:
     """Check PROOF offline, and show the samples that it proves."""
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.applications.vitals.anchors import PROOF_BYTES_MAX, check_proof
+    from p2pledger.home.files import read_bounded
     from p2pledger.primitives.ids import ChainId
-    from p2pledger.vitals.anchors import PROOF_BYTES_MAX, check_proof
 
     wanted = None if chain is None else ChainId(chain)
     stream, fixed_ms, found = check_proof(read_bounded(proof, PROOF_BYTES_MAX), wanted)
@@ -241,7 +241,7 @@ def _rows(stream: "StreamMinute") -> list[dict[str, object]]:
     """Return a row for each proven sample, with whatever details qualify its value."""
     from msgspec.structs import asdict
 
-    from p2pledger.vitals.samples import Sample, SampleDetails, samples_of_observation
+    from p2pledger.applications.vitals.samples import Sample, SampleDetails, samples_of_observation
 
     samples = [Sample(stream.device, stream.code, stream.unit, *one, stream.details) for one in stream.readings]
     usual, rows = asdict(SampleDetails()), []

@@ -16,17 +16,17 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sdk.connector import NODE_FORM, Connector
 
 if TYPE_CHECKING:
+    from p2pledger.applications.vitals.minutes import GatewayFolder
     from p2pledger.chain.address_book import AddressBook
     from p2pledger.chain.member_names import NamedMember
     from p2pledger.client.links import Node
-    from p2pledger.custodian.guardian_copies import GuardianCopies
     from p2pledger.custodian.ingest.label_files import LabelFiles
     from p2pledger.custodian.service.database import Tables
-    from p2pledger.node.home.home import Home
+    from p2pledger.custodian.wallet_recovery.guardian_copies import GuardianCopies
+    from p2pledger.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
     from p2pledger.records.vault import Vault
-    from p2pledger.store.locks import Locks
-    from p2pledger.vitals.minutes import GatewayFolder
+    from p2pledger.service.database.locks import Locks
     from p2pledger.wallet.keyring import OrganisationWallet
 
 
@@ -174,7 +174,7 @@ def cosigner(connection: Connection, text: str) -> "bytes | NamedMember":
 
 def cards_in(connection: Connection) -> "GuardianCopies":
     """Open the custodian's store of spare guardian cards."""
-    from p2pledger.custodian.guardian_copies import GuardianCopies
+    from p2pledger.custodian.wallet_recovery.guardian_copies import GuardianCopies
 
     return GuardianCopies(tables_of(connection), connection.home().layout.guardian_cards)
 
@@ -195,7 +195,7 @@ def home_vault(connection: Connection, home: "Home") -> "Vault":
 
 def vitals_of(connection: Connection) -> "GatewayFolder":
     """Open the folder in which the home collects vital signs."""
-    from p2pledger.vitals.minutes import GatewayFolder
+    from p2pledger.applications.vitals.minutes import GatewayFolder
 
     return GatewayFolder(connection.home().layout.vitals, connection.organisation().custodian.box)
 

@@ -83,7 +83,7 @@ def current_account(connection: Connection, member: "KeyedMember") -> "AccountKe
 
 def write_draft(draft: "Draft", target: Path | None) -> None:
     """Write a draft to a new file, or to stdout if there is no target."""
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
 
     if target is None:
         click.echo(draft.dump())

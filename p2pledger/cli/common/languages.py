@@ -7,10 +7,10 @@ import click
 
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import say
-from p2pledger.i18n import LANGUAGES, Language
+from p2pledger.health.i18n import LANGUAGES, Language
 
 if TYPE_CHECKING:
-    from p2pledger.audit.sentences import Explainer
+    from p2pledger.records.audit.sentences import Explainer
 
 _Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
@@ -29,8 +29,8 @@ def language_option(
 
 def explainer_for(connection: Connection, language: str | None) -> "Explainer | None":
     """Return the object that translates tables into the language, or None for JSON output or if no language is set."""
-    from p2pledger.audit.sentences import Explainer
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.records.audit.sentences import Explainer
 
     if language is None or connection.session.form != "table":
         return None

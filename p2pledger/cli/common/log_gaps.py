@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from p2pledger.audit.gaps import gap_sentence
 from p2pledger.primitives.errors import Unavailable
+from p2pledger.records.audit.gaps import gap_sentence
 
 if TYPE_CHECKING:
     from p2pledger.client.log_gaps import LogGap, PartialLog

@@ -20,7 +20,8 @@ from p2pledger.cli.common import clock
 from p2pledger.client.plurals import for_people
 
 if TYPE_CHECKING:
-    from p2pledger.node.home.home import Home, Layout
+    from p2pledger.home.home import Home
+    from p2pledger.home.layout import Layout
     from p2pledger.records.vault import Progress
 
 INDEXING = "indexing the vault's batches"
@@ -51,7 +52,7 @@ class CommandContext:
     @property
     def home(self) -> Path:
         """The home directory: --home, else P2PLEDGER_HOME, else the XDG data folder."""
-        from p2pledger.node.home.home import home_path
+        from p2pledger.home.home import home_path
 
         return home_path(self.home_flag, os.environ)
 
@@ -63,13 +64,14 @@ class CommandContext:
 
     def layout(self) -> "Layout":
         """Return the paths inside the home. Raise ConfigError if there is no home."""
-        from p2pledger.node.home.home import Layout, existing_home
+        from p2pledger.home.home import existing_home
+        from p2pledger.home.layout import Layout
 
         return Layout(existing_home(self.home), self.organisation_keys)
 
     def load_home(self) -> "Home":
         """Load and check the home. Raise ConfigError if it is missing or unusable."""
-        from p2pledger.node.home.home import Home
+        from p2pledger.home.home import Home
 
         return Home.load(self.home, os.environ, organisation_keys=self.organisation_keys)
 

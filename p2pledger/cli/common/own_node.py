@@ -66,9 +66,9 @@ async def require_line_status(ledger: "LedgerClient") -> "LineStatusReply":
 
 def compacted_stores(session: CommandContext) -> Sequence[dict[str, object]]:
     """Compact both stores of a stopped node, and return a row for each. Raise ConfigError if the node is running."""
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
+    from p2pledger.home.home_lock import exclusive_lock
     from p2pledger.node.maintenance.compaction import compact_stores
-    from p2pledger.storage.home_lock import exclusive_lock
 
     home = Home.load(session.home, os.environ)
     with exclusive_lock(home.layout.lock):

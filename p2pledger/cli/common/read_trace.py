@@ -12,7 +12,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.primitives.errors import ConfigError, StoreError
 
 if TYPE_CHECKING:
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
 
 SUBJECT = "command line"
 """What the list of searches shows in place of an employee's account."""
@@ -24,8 +24,8 @@ def trace_read(home: "Home", pids: Sequence[bytes]) -> None:
     A failure is only reported, because these commands are needed most when a database is broken. A member that runs
     only a node has no such list.
     """
+    from p2pledger.custodian.access_log.staff_searches import StaffSearch, StaffSearches
     from p2pledger.custodian.service.database import custodian_of, office_location, open_tables
-    from p2pledger.custodian.service.staff_searches import StaffSearch, StaffSearches
 
     context = click.get_current_context(silent=True)
     text = ("p2pledger" if context is None else context.command_path) + " (all patients)" * (not pids)

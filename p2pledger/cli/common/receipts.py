@@ -26,8 +26,8 @@ def show_receipt(connection: Connection, executed: "Executed") -> None:
 
 def _exit_if_access_denied(executed: "Executed") -> None:
     """Exit with status 4 if an access was denied. The transaction itself succeeds, because the denial is logged."""
-    from p2pledger.audit import words
     from p2pledger.health.access.contracts import AccessDecided
+    from p2pledger.records.audit import words
     from p2pledger.wallet.consents import events_of
 
     for event in events_of(executed) if executed.events is not None else ():
@@ -72,7 +72,7 @@ def _describe_event(event: dict[str, Any]) -> str:
 
 
 def _field(name: str, value: Any) -> str:
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
 
     if name == "decision":
         value = words.decision(value)

@@ -11,7 +11,7 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.health.records.commitments import RecordRef
-    from p2pledger.health_wire.feed_api import Cursor
+    from p2pledger.health.wire.feed_api import Cursor
     from p2pledger.wallet.consents import Compartment
 
 _REF = re.compile(r"([0-9a-fA-F]{32})/([0-9]{1,9})")
@@ -59,7 +59,7 @@ class LabelValue(click.ParamType[bytes | str]):
     name = "hex"  # The released type name, which programs that inspect our options rely on.
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes | str:
-        from p2pledger.fhir.sensitivity import SENSITIVE
+        from p2pledger.health.fhir.sensitivity import SENSITIVE
 
         if isinstance(value, bytes) or re.fullmatch(r"[0-9a-fA-F]*", value):
             return Hex(16).convert(value, param, ctx)
@@ -118,7 +118,7 @@ class CursorValue(click.ParamType["Cursor"]):
     name = "place"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> "Cursor":
-        from p2pledger.health_wire.feed_api import Cursor
+        from p2pledger.health.wire.feed_api import Cursor
         from p2pledger.primitives.ids import Height
 
         if isinstance(value, Cursor):

@@ -44,7 +44,7 @@ from p2pledger.cli.consents.signing import (
 )
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.i18n import ENGLISH
+from p2pledger.health.i18n import ENGLISH
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -225,7 +225,7 @@ def _grant(
     connection: Connection, signing: Signing, document: "ConsentDocument", card: "ConsentCard", target: Path | None
 ) -> None:
     """Confirm and submit a grant. The card is written first, because the consent is useless without it."""
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
 
     confirmed = confirmed_grant(connection, signing, document, None, is_kept=False)
     if target is not None:
@@ -290,8 +290,8 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
       p2pledger consent show consent.card --wallet alice.wallet \\
           --at "City Hospital"
     """
-    from p2pledger.audit.readers import card_of
     from p2pledger.client.policies import chosen_templates
+    from p2pledger.records.audit.readers import card_of
 
     asking, patient = connection.about(pid)
     opened = [read_card(path) for path in cards]
@@ -320,8 +320,8 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
 
 
 def _row(connection: Connection, found: "Consent", card: "ConsentCard | None") -> dict[str, Any]:
-    from p2pledger.audit import words
-    from p2pledger.audit.readers import readers_in
+    from p2pledger.records.audit import words
+    from p2pledger.records.audit.readers import readers_in
 
     terms = found.terms
     if card is not None:

@@ -19,7 +19,7 @@ from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.fhir.pcf import EndedConsent
+    from p2pledger.health.fhir.pcf import EndedConsent
     from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent
     from p2pledger.wallet.consents import ConsentCard
 
@@ -62,9 +62,9 @@ def import_(
     What the Consent permits becomes a permission, and what it denies becomes restrictions. They replace earlier
     versions of the same Consent. Importing a Consent whose status is inactive, rejected or entered-in-error ends it.
     """
-    from p2pledger.fhir.pcf import BYTES_MAX, read_ended
     from p2pledger.health.consent.restrictions import Restrict
-    from p2pledger.node.home.home import read_text
+    from p2pledger.health.fhir.pcf import BYTES_MAX, read_ended
+    from p2pledger.home.files import read_text
     from p2pledger.records.consent_documents import ConsentingPatient
 
     owner = connection.persona()
@@ -112,7 +112,7 @@ def import_(
 def _grant_from_document(
     connection: Connection, data: bytes, whose: "ConsentingPatient", names_file: Path | None, *, is_guardian: bool
 ) -> "PreparedConsent":
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.records.consent_documents import grant_of_document
     from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
 
@@ -123,8 +123,7 @@ def _grant_from_document(
 
 def _write_cards(cards: "Sequence[ConsentCard]", folder: Path | None) -> list[Path]:
     """Write the consent cards and return their paths. Do this first: a consent is useless without its card."""
-    from p2pledger.node.home.home import write_new
-    from p2pledger.storage.files import make_folder
+    from p2pledger.home.files import make_folder, write_new
 
     if folder is None:
         return []
@@ -182,7 +181,7 @@ def names(connection: Connection, pid: bytes, target: Path | None, upstream: tup
     """
     from p2pledger.custodian.daemon import own_vault
     from p2pledger.health.records.versions import RecordSupersede
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
     from p2pledger.records.attached_files import attached_files
     from p2pledger.records.consent_names import names_of, with_files, with_upstream
     from p2pledger.records.multi_month import lasting

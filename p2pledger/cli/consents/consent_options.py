@@ -10,7 +10,7 @@ from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.options import ROLES
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import ACTOR_KINDS, Hex
-from p2pledger.i18n import Language
+from p2pledger.health.i18n import Language
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -43,8 +43,8 @@ def labels_of(
     given: tuple[bytes | str, ...], names_file: Path | None, option: str, *, is_denied: bool
 ) -> tuple[bytes, ...]:
     """Return the handles of the labels. A code expands as it does in a FHIR Consent; a handle means only itself."""
-    from p2pledger.fhir.sensitivity import LABELS, excluded, within
-    from p2pledger.node.home.home import read_text
+    from p2pledger.health.fhir.sensitivity import LABELS, excluded, within
+    from p2pledger.home.files import read_text
     from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
 
     reach = excluded if is_denied else within
@@ -90,8 +90,8 @@ def purpose_of(text: str) -> Any:
     """Parse a purpose, given as a PurposeOfUse code in any case or in words such as "treatment"."""
     from typing import get_args
 
-    from p2pledger.audit.words import PURPOSES
     from p2pledger.health.consent.purposes import Purpose
+    from p2pledger.records.audit.words import PURPOSES
 
     in_words: dict[str, str] = {words: code for code, words in PURPOSES.items()}
     code = in_words.get(text.strip().lower(), text.strip().upper())

@@ -9,22 +9,22 @@ from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.languages import show_translated
 from p2pledger.cli.common.output import say
 from p2pledger.client.time_display import moment
-from p2pledger.i18n import ENGLISH, Language
+from p2pledger.health.i18n import ENGLISH, Language
 
 if TYPE_CHECKING:
-    from p2pledger.audit.effect_sentences import EffectWriter
     from p2pledger.client.policies import ChosenTemplate
     from p2pledger.health.consent.blocks import ReaderBlock
     from p2pledger.health.consent.contracts import Consent, ConsentGrant
     from p2pledger.health.consent.patient_consents import PatientConsents
     from p2pledger.health.consent.restrictions import Restrict
+    from p2pledger.records.audit.effect_sentences import EffectWriter
     from p2pledger.wallet.consent_effects import Effect, Situation
 _OPEN_DEFAULTS = ("basic-normal", "all-normal")
 
 
 def end_of(connection: Connection, terms: "ConsentGrant | Restrict | ReaderBlock") -> str:
     """Format a consent's expiry time. A consent that never expires is described in words, or as `never` in JSON."""
-    from p2pledger.fhir.pcf import FOREVER_MS
+    from p2pledger.health.fhir.pcf import FOREVER_MS
 
     if connection.session.form != "table" or terms.valid_to_ms < FOREVER_MS:
         return moment(terms.valid_to_ms)

@@ -90,9 +90,9 @@ def warn_about_outdated_consents(connection: Connection, vault: "Vault", patient
 
 
 def _described(connection: Connection, situation: "Situation", consent: "Consent") -> str:
-    from p2pledger.audit import words
     from p2pledger.cli.consents.signing import writer_for
-    from p2pledger.i18n import ENGLISH
+    from p2pledger.health.i18n import ENGLISH
+    from p2pledger.records.audit import words
 
     restriction = situation.held.restriction(consent)
     if restriction is None:

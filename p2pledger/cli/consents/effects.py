@@ -15,7 +15,7 @@ from p2pledger.cli.consents.display import (
     show_effect_rows,
 )
 from p2pledger.cli.consents.signing import read_card, situation_with, writer_for
-from p2pledger.i18n import Language
+from p2pledger.health.i18n import Language
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, Rejected
 
@@ -80,9 +80,9 @@ def explain(
 
 def _stored_names(connection: Connection, held: "PatientConsents") -> "list[ActorOpening]":
     """Return the readers' names that this organisation's custodian service has, from cards and from the portal."""
-    from p2pledger.custodian.service.consent_cards import Cards
+    from p2pledger.custodian.consents.cards import Cards
+    from p2pledger.custodian.consents.reader_notes import ReaderNotes
     from p2pledger.custodian.service.database import open_tables
-    from p2pledger.custodian.service.reader_notes import ReaderNotes
 
     own, pids = connection.organisation(), [one.pid for one in held.identities]
     tables = open_tables(connection.home(), own.custodian)

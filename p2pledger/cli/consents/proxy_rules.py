@@ -106,8 +106,8 @@ async def _in_force(ledger: "LedgerClient") -> "ProxyRules":
 
 
 def _show(connection: Connection, found: "ProxyRules") -> None:
-    from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.records.audit import words
 
     members = connection.members()
     votes = [

@@ -115,8 +115,8 @@ def restrict(
       p2pledger consent restrict --label PSY --names names.json \\
           --wallet alice.wallet --at "City Hospital"
     """
-    from p2pledger.fhir.pcf import FOREVER_MS
     from p2pledger.health.consent.restrictions import READERS_MAX, NamedReader, Restrict
+    from p2pledger.health.fhir.pcf import FOREVER_MS
     from p2pledger.primitives.ids import Millis
 
     if span_ms is not None and until_ms is not None:
@@ -188,7 +188,7 @@ def _parts(
 
 def _visits(references: tuple[str, ...], names_file: Path | None) -> set[bytes]:
     """Return the handles that a FHIR Consent would exclude for these encounters."""
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.records.consent_documents import meant_too
     from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
 
@@ -239,8 +239,8 @@ def block(connection: Connection, actor: str, signing: Signing) -> None:
           --at "City Hospital"
     """
     from p2pledger.client.patients import require_enrolment
-    from p2pledger.fhir.pcf import FOREVER_MS
     from p2pledger.health.consent.blocks import ReaderBlock
+    from p2pledger.health.fhir.pcf import FOREVER_MS
     from p2pledger.primitives.ids import Millis
 
     (kind, handle), persona = actor_of(connection, actor), connection.persona()

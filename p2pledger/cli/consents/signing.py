@@ -12,15 +12,15 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection
 from p2pledger.cli.common.languages import language_option
 from p2pledger.cli.common.output import say
-from p2pledger.i18n import Language
+from p2pledger.health.i18n import Language
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected, Unavailable
 
 if TYPE_CHECKING:
-    from p2pledger.audit.effect_sentences import EffectWriter, Remedies
     from p2pledger.client.drafts import Draft
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.health.consent.restrictions import NamedReader, Restrict
     from p2pledger.primitives.crypto import SigningKey
+    from p2pledger.records.audit.effect_sentences import EffectWriter, Remedies
     from p2pledger.wallet.consent_changes import ConsentChange
     from p2pledger.wallet.consent_effects import Preview, Situation
     from p2pledger.wallet.consents import ConsentCard
@@ -67,7 +67,7 @@ def signing_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def read_card(path: Path) -> "ConsentCard":
     """Read a consent card from a file. Raise InvalidInput if it is malformed."""
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.wallet.consents import CARD_CHARACTERS_MAX, ConsentCard
 
     return ConsentCard.load(read_text(path, CARD_CHARACTERS_MAX))
@@ -89,8 +89,8 @@ async def situation_with(
 
 def writer_for(connection: Connection, language: Language, cards: "Sequence[ConsentCard]" = ()) -> "EffectWriter":
     """Return what describes effects in this language, with the names on these cards."""
-    from p2pledger.audit.effect_sentences import EffectWriter
-    from p2pledger.audit.readers import readers_in
+    from p2pledger.records.audit.effect_sentences import EffectWriter
+    from p2pledger.records.audit.readers import readers_in
 
     return EffectWriter(language, connection.members(), readers_in(cards))
 
@@ -140,8 +140,8 @@ def show_preview(
 
 
 def _remedies(connection: Connection, situation: "Situation", operations: "Sequence[ConsentChange]") -> "Remedies":
-    from p2pledger.audit.effect_sentences import Remedies
     from p2pledger.health.consent.blocks import ReaderBlock
+    from p2pledger.records.audit.effect_sentences import Remedies
     from p2pledger.wallet.consent_changes import applied
 
     held, options = situation.held, tuple[str, ...]()

@@ -16,7 +16,7 @@ from p2pledger.primitives.errors import Code, InvalidInput
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.contracts.program import Function
-    from p2pledger.health_wire.feed_api import Cursor
+    from p2pledger.health.wire.feed_api import Cursor
 
 _CALL_ADVICE = {
     Code.E_STATE: "the contract has just been upgraded or retired; see 'contract show' before you call it again",
@@ -175,7 +175,7 @@ def list_rows(
     from p2pledger.client.plurals import counted
     from p2pledger.contracts.arguments import parse_value
     from p2pledger.contracts.listing import filters
-    from p2pledger.health_wire.contract_api import ROWS_MAX
+    from p2pledger.health.wire.contract_api import ROWS_MAX
 
     async def work(ledger: "LedgerClient") -> None:
         opened = await open_contract(ledger, name)
@@ -223,7 +223,7 @@ def events(connection: Connection, name: str, start: "Cursor | None", count: int
     from p2pledger.client.contracts import follow_events, open_contract
     from p2pledger.client.feed import open_feed
     from p2pledger.health.deployed import keys
-    from p2pledger.health_wire.feed_api import Cursor
+    from p2pledger.health.wire.feed_api import Cursor
     from p2pledger.primitives.ids import Height
 
     founding, nodes, signer = connection.founding(), connection.nodes(), connection.signer()

@@ -12,7 +12,7 @@ from p2pledger.cli.common.receipts import patients_in, receipt_row
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.health_wire.api import BlockReply
+    from p2pledger.health.wire.api import BlockReply
 
 _COLUMNS = ["height", "time", "transactions", "signatures", "view", "hash"]
 _POLL_S = 0.5

@@ -62,9 +62,9 @@ def close(session: CommandContext, target: Path, yes: bool) -> None:
 
     Write a signed closing statement for the other members. Stop the node first. This cannot be undone.
     """
+    from p2pledger.home.files import write_new
     from p2pledger.node.chain_recovery.closing_statement import close as close_home
     from p2pledger.node.chain_recovery.closing_statement import closing_to_json
-    from p2pledger.node.home.home import write_new
 
     home = session.load_home()
     if target.exists():
@@ -94,13 +94,13 @@ def card(session: CommandContext, target: Path) -> None:
 
     A new member gets its member card from 'node init' instead.
     """
+    from p2pledger.home.files import write_new
     from p2pledger.node.chain_recovery.new_chain import member_card
     from p2pledger.node.genesis.ceremony import card_to_json
-    from p2pledger.node.home.home import write_new
 
     home = session.load_home()
     if home.config.store.url and not home.founding.application:
-        from p2pledger.custodian.account_key import current_account
+        from p2pledger.custodian.two_machines.account_key import current_account
 
         current_account(home)  # This saves a key that another machine has rotated.
     signed = member_card(home)
@@ -146,8 +146,8 @@ def assemble(
     earlier attempt. Run this in the home of a member that closed with the highest block.
     """
     from p2pledger.cli.common.clock import machine_ms
+    from p2pledger.home.files import write_new
     from p2pledger.node.chain_recovery.new_chain import prepare, unreadable_records_in
-    from p2pledger.node.home.home import write_new
     from p2pledger.primitives.codec import encode
 
     home = session.load_home()
@@ -185,11 +185,11 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
     signatures with 'genesis combine' and publish the result.
     """
     from p2pledger.cli.common.clock import machine_ms
+    from p2pledger.home.files import write_new
     from p2pledger.node.chain_recovery import state_handover
     from p2pledger.node.chain_recovery.new_chain import rules_for, unreadable_records_in
     from p2pledger.node.chain_recovery.new_chain import sign as sign_refounding
     from p2pledger.node.genesis.ceremony import signature_to_json
-    from p2pledger.node.home.home import write_new
 
     made = read_next(genesis)
     _, rows = state_handover.read(file, made.continues.chain)
@@ -227,8 +227,8 @@ def install(session: CommandContext, genesis: Path, file: Path) -> None:
     from p2pledger.chain.continuation import SignedNextGenesis
     from p2pledger.chain.genesis import GENESIS_BYTES_MAX, parse_genesis
     from p2pledger.cli.common.clock import machine_ms
+    from p2pledger.home.files import read_bounded
     from p2pledger.node.chain_recovery.new_chain import install as install_refounding
-    from p2pledger.node.home.home import read_bounded
 
     signed = parse_genesis(read_bounded(genesis, GENESIS_BYTES_MAX))
     if not isinstance(signed, SignedNextGenesis):
@@ -270,8 +270,8 @@ def _certified_in(path: Path, continued: "Continuation") -> "tuple[Certificate, 
     """Return the commit certificate in a closing statement or export, and the validator set that had to sign it."""
     from p2pledger.client.export import commit_in
     from p2pledger.consensus.chain_recovery import voters_of
+    from p2pledger.home.files import read_text
     from p2pledger.node.chain_recovery.closing_statement import FORMAT, closing_from_json
-    from p2pledger.node.home.home import read_text
 
     text = read_text(path, PROOF_BYTES_MAX)
     if FORMAT not in text[:200]:
@@ -296,9 +296,9 @@ def _read_by_kind(
     papers: tuple[Path, ...], chain: "ChainId"
 ) -> "tuple[list[ClosingStatementFile], list[SignedCard], list[Certificate]]":
     from p2pledger.client.export import commit_in
+    from p2pledger.home.files import read_text
     from p2pledger.node.chain_recovery.closing_statement import FORMAT, closing_from_json
     from p2pledger.node.genesis.ceremony import CARD_FORMAT, card_from_json
-    from p2pledger.node.home.home import read_text
 
     closings, cards, shown = [], [], []
     for path in papers:

@@ -73,8 +73,8 @@ def create_local(
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
+    from p2pledger.home.files import write_new
     from p2pledger.node.genesis.ceremony import assign_vault_ports, create_consortium, default_members
-    from p2pledger.node.home.home import write_new
 
     chosen = BY_NAME[profile]
     if rules < chosen.rules_min:

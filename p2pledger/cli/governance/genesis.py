@@ -77,9 +77,9 @@ def assemble(
       p2pledger genesis assemble cards/*.json --name "Valley Health"
     """
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.home.files import read_text, write_new
     from p2pledger.node.application import load_application, name_of
     from p2pledger.node.genesis.ceremony import assemble_genesis, card_from_json
-    from p2pledger.node.home.home import read_text, write_new
 
     signed = [card_from_json(read_text(path), str(path)) for path in cards]
     application_name = application and name_of(load_application(application))
@@ -100,8 +100,8 @@ def sign(session: CommandContext, file: Path, target: Path | None) -> None:
     Example:
       p2pledger genesis sign genesis.unsigned --to city.signature
     """
+    from p2pledger.home.files import write_new
     from p2pledger.node.genesis.ceremony import sign_as_member, signature_to_json
-    from p2pledger.node.home.home import write_new
 
     made = _read_unsigned(file)
     _check_is_first(made, "sign")
@@ -132,8 +132,8 @@ def combine(session: CommandContext, file: Path, signatures: tuple[Path, ...], t
     Example:
       p2pledger genesis combine genesis.unsigned *.signature
     """
+    from p2pledger.home.files import read_text, write_new
     from p2pledger.node.genesis.ceremony import combine_signatures, signature_from_json
-    from p2pledger.node.home.home import read_text, write_new
 
     made = _read_unsigned(file)
     signed = combine_signatures(made, [signature_from_json(read_text(path), str(path)) for path in signatures])
@@ -151,7 +151,8 @@ def combine(session: CommandContext, file: Path, signatures: tuple[Path, ...], t
 @with_session
 def show(session: CommandContext, file: Path | None) -> None:
     """Show the genesis in FILE, or the one installed in this home."""
-    from p2pledger.node.home.home import Layout, existing_home
+    from p2pledger.home.home import existing_home
+    from p2pledger.home.layout import Layout
 
     path = file if file is not None else Layout(existing_home(session.home)).genesis
     made, is_signed = read_any(path)

@@ -23,7 +23,7 @@ RULES = click.option(
 
 def read_genesis_bytes(path: Path) -> bytes:
     """Read a genesis file. Raise InvalidInput if it does not exist."""
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
 
     try:
         return read_bounded(path, GENESIS_BYTES_MAX)

@@ -341,7 +341,7 @@ def _ids(seats: "Sequence[Validator]") -> "tuple[ValidatorId, ...]":
 
 def _newcomer(path: Path) -> "CandidateValidator":
     from p2pledger.chain.new_member import CandidateValidator
+    from p2pledger.home.files import read_text
     from p2pledger.node.genesis.ceremony import card_from_json
-    from p2pledger.node.home.home import read_text
 
     return CandidateValidator.of(card_from_json(read_text(path), str(path)))

@@ -73,8 +73,8 @@ async def _policy(ledger: "LedgerClient") -> "PaperPolicy":
 
 
 def _show(connection: Connection, policy: "PaperPolicy") -> None:
-    from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.records.audit import words
 
     voters = [words.organisation(voter, connection.members()) for voter in policy.voters(now_ms())]
     connection.session.show({"reach": _REACH[policy.opens], "votes for a change": sorted(voters)})

@@ -12,10 +12,10 @@ from p2pledger.primitives.errors import InvalidInput, Unavailable, Unreachable
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.threshold_keys import ThresholdKeyStatus
+    from p2pledger.health.threshold.dkg import Ceremony
     from p2pledger.health.threshold_key.contracts import ActiveKey
     from p2pledger.health.threshold_key.key_keeper import CeremonyRequest
-    from p2pledger.storage.share_files import ShareFiles
-    from p2pledger.threshold.dkg import Ceremony
+    from p2pledger.node.storage.share_files import ShareFiles
 
 _CEREMONY_COLUMNS = ["validator", "joined", "dealt", "reported", "confirmed"]
 
@@ -198,7 +198,7 @@ def _proven_keys(connection: Connection) -> "ThresholdKeyStatus":
 
 
 def _files(connection: Connection) -> "ShareFiles":
-    from p2pledger.storage.share_files import ShareFiles
+    from p2pledger.node.storage.share_files import ShareFiles
 
     home = connection.home()
     return ShareFiles(home.layout.shares, home.founding.chain, home.node)

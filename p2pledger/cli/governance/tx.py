@@ -190,7 +190,7 @@ def _not_found(error: Unavailable, account: bytes, nonce: int) -> Exception:
 
 
 def _read(path: Path) -> bytes:
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
     from p2pledger.primitives import limits
 
     try:

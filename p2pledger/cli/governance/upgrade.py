@@ -120,7 +120,7 @@ def promise(connection: Connection, yes: bool) -> None:
 
     Stop the node first. Afterwards, release 0.1.0 can never run this node again.
     """
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
     from p2pledger.node.home.stores import promise as promise_in
 
     number = require_next_version(connection)

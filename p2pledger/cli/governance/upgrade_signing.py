@@ -7,7 +7,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.client.drafts import Draft
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
 
 ONLY_FROM_FIRST = "this is only for leaving protocol version 1; see 'p2pledger chain upgrade status'"

@@ -21,9 +21,9 @@ def usage(connection: Connection, month: str, target: Path | None, other: Path |
     """
     from dataclasses import asdict
 
-    from p2pledger.node.home.home import read_text, write_new
+    from p2pledger.home.files import read_text, write_new
     from p2pledger.node.monitoring.usage import check_statement, counted, month_of, statement
-    from p2pledger.storage.block_reader import reading_blocks
+    from p2pledger.node.storage.block_reader import reading_blocks
 
     home, charters = connection.home(), connection.epochs().charters
     names = {member.organisation: member.name for member in connection.members()}

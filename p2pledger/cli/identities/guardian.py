@@ -163,7 +163,7 @@ def spare_card(connection: Connection, pid: bytes, target: Path | None, delete: 
     Example:
       p2pledger wallet guardian spare-card $PID --to copy.card
     """
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
 
     if target is None and not delete:
         raise InvalidInput("say what to do with the card: --to FILE, --delete, or both")
@@ -345,7 +345,7 @@ def _since(receipt: "Receipt") -> dict[str, Any]:
 
 def _write_cards(folder: Path, names: list[str], cards: "list[GuardianCard]", spare: "GuardianCard") -> None:
     """Write each guardian's card, named after their acceptance. Raise InvalidInput if the folder already exists."""
-    from p2pledger.storage.files import sync_folder
+    from p2pledger.home.files import sync_folder
 
     if len(set(names)) < len(names) or "copy" in names:
         raise InvalidInput(

@@ -53,14 +53,14 @@ def describe_guardianship(found: "GuardianStatus", now_ms: int) -> dict[str, Any
 
 def write_file(path: Path, text: str) -> None:
     """Write a new private file. Raise InvalidInput if it already exists."""
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
 
     write_new(path, text.encode(), 0o600)
 
 
 def read_file(kind: Any, path: Path, connection: Connection) -> Any:
     """Read a file of the given kind, and check that it is for this chain. Raise InvalidInput or ConfigError."""
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.wallet.guardians import load
 
     text = read_text(path)
@@ -88,6 +88,6 @@ def submit_anonymously(connection: Connection, *operations: "Record") -> "list[R
 
 def place_row(connection: Connection, organisation: bytes, pid: bytes) -> dict[str, Any]:
     """Return the table columns that identify a patient at an organisation."""
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
 
     return {"organisation": words.organisation(organisation, connection.members()), "pid": pid}

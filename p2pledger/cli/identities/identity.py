@@ -153,7 +153,7 @@ def credential(
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.health.identity.credentials import Group
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
     from p2pledger.wallet.consents import issue_credential
     from p2pledger.wallet.credentials import commitment, issue
 
@@ -382,7 +382,7 @@ def _signer(connection: Connection, account: "SigningKey") -> "Signer":
 
 
 def _token(path: Path) -> str:
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
 
     return read_text(path).strip()
 

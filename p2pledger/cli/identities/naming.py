@@ -12,8 +12,8 @@ from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.people.staff_accounts import StaffAccounts
     from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.staff.accounts import StaffAccounts
 
 _NOBODY = "-"
 _REPORT_EVERY = 50_000
@@ -31,9 +31,9 @@ def naming() -> None:
 @with_connection
 def show(connection: Connection) -> None:
     """Show the recorded identity providers, FHIR servers and identifier systems."""
-    from p2pledger.custodian.people.naming_record import Naming
-    from p2pledger.custodian.people.survey import list_systems_once
-    from p2pledger.custodian.service.patient_index import IndexRows
+    from p2pledger.custodian.naming.record import Naming
+    from p2pledger.custodian.patients.index import IndexRows
+    from p2pledger.custodian.patients.survey import list_systems_once
 
     list_systems_once(tables := _tables(connection))
     with tables.reading() as rows:
@@ -74,7 +74,7 @@ def add_server(connection: Connection, system: str, record_numbers: str | None, 
       p2pledger naming add-server http://lab.internal/fhir \\
           --record-numbers https://city.example/mrn
     """
-    from p2pledger.custodian.people import naming_changes
+    from p2pledger.custodian.naming import changes as naming_changes
 
     if not same_record_ids:
         _require_no_restrictions_by_id(connection)
@@ -84,8 +84,8 @@ def add_server(connection: Connection, system: str, record_numbers: str | None, 
 
 def _require_no_restrictions_by_id(connection: Connection) -> None:
     """List the patients whose restrictions depend on FHIR ids, and raise InvalidInput if there are any."""
-    from p2pledger.custodian.people.directory import PatientDirectory
-    from p2pledger.custodian.people.record_ids import fetch_restricting_by_id
+    from p2pledger.custodian.patients.directory import PatientDirectory
+    from p2pledger.custodian.patients.record_ids import fetch_restricting_by_id
 
     if pids := fetch_restricting_by_id(connection):
         numbers = PatientDirectory(_tables(connection), connection.organisation().custodian).references(pids)
@@ -105,7 +105,7 @@ def rename_system(connection: Connection, old: str, new: str) -> None:
 
     Stop the ADT receiver first. If the command is interrupted, run it again.
     """
-    from p2pledger.custodian.people import naming_changes
+    from p2pledger.custodian.naming import changes as naming_changes
 
     reported = 0
 
@@ -138,8 +138,8 @@ def sign_in(connection: Connection, issuer: str, subject_claim: str, same_accoun
       p2pledger naming sign-in --issuer https://login.example.org \\
           --subject-claim oid --accounts accounts.csv
     """
-    from p2pledger.custodian.people.naming_changes import add_sign_in, replace_sign_in
-    from p2pledger.vault.naming_wire import SignIn
+    from p2pledger.custodian.naming.changes import add_sign_in, replace_sign_in
+    from p2pledger.records.wire.naming_wire import SignIn
 
     if same_accounts == (table is not None):
         raise click.UsageError("give either --same-accounts or --accounts FILE")
@@ -155,9 +155,9 @@ def sign_in(connection: Connection, issuer: str, subject_claim: str, same_accoun
 
 
 def _read_names(table: Path) -> dict[str, str | None]:
-    from p2pledger.custodian.service.staff_file import LIST_BYTES_MAX
-    from p2pledger.custodian.service.staff_rows import folded_subject, is_no_id
-    from p2pledger.node.home.home import read_text
+    from p2pledger.custodian.staff.list_file import LIST_BYTES_MAX
+    from p2pledger.custodian.staff.list_rows import folded_subject, is_no_id
+    from p2pledger.home.files import read_text
     from p2pledger.primitives.table import SURPLUS, read_headed
     from p2pledger.primitives.text import OR_WINDOWS_1252
 
@@ -175,7 +175,7 @@ def _read_names(table: Path) -> dict[str, str | None]:
 @with_connection
 def accounts(connection: Connection) -> None:
     """List the staff accounts that have signed in, and those whose holder is in doubt."""
-    from p2pledger.custodian.people.account_rows import AccountRows
+    from p2pledger.custodian.staff.account_rows import AccountRows
 
     known, columns = _accounts(connection), ["account", "holder", "listed as", "state"]
     holders = known.holders()
@@ -199,7 +199,7 @@ def rename(connection: Connection, old: str, new: str, same_person: bool) -> Non
     Example:
       p2pledger naming rename a.weber@city.example a.rossi@city.example
     """
-    from p2pledger.custodian.people.naming_changes import rename_account
+    from p2pledger.custodian.naming.changes import rename_account
 
     with _tables(connection).transaction() as rows:
         rename_account(rows, old, new, may_join=same_person)
@@ -211,7 +211,7 @@ def rename(connection: Connection, old: str, new: str, same_person: bool) -> Non
 @with_connection
 def retire(connection: Connection, subject: str) -> None:
     """Free an account name for another person, who inherits no consent, block, device or log."""
-    from p2pledger.custodian.people.naming_changes import retire_account
+    from p2pledger.custodian.naming.changes import retire_account
 
     if subject.casefold() in map(str.casefold, connection.home().config.staff.operators):
         raise InvalidInput(
@@ -241,6 +241,6 @@ def _tables(connection: Connection) -> "Tables":
 
 def _accounts(connection: Connection) -> "StaffAccounts":
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.service.staff_file import accounts_of
+    from p2pledger.custodian.staff.list_file import accounts_of
 
     return accounts_of(connection.home(), _tables(connection), now_ms())

@@ -12,7 +12,7 @@ from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.service.patient_index import Identifier, Person
+    from p2pledger.custodian.patients.index import Identifier, Person
 
 _SHOWN_MAX = 5
 
@@ -29,12 +29,12 @@ def import_identifiers(connection: Connection, table: Path) -> None:
     An identifier that was imported before gets the new pid. A row is left out if it would give two records one
     identity, or a second identity to a patient whom the organisation has enrolled; the exit status is then 2.
     """
-    from p2pledger.custodian.restore_losses import note_import
-    from p2pledger.custodian.service import identifier_import
+    from p2pledger.custodian.backup.restore_losses import note_import
+    from p2pledger.custodian.patients import identifier_import
+    from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
+    from p2pledger.custodian.patients.index import read_people
     from p2pledger.custodian.service.database import open_tables
-    from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
-    from p2pledger.custodian.service.patient_index import read_people
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.primitives.text import OR_WINDOWS_1252
 
     home, wallet = connection.home(), connection.organisation()
@@ -57,7 +57,7 @@ def import_identifiers(connection: Connection, table: Path) -> None:
 
 def _warn_about_unknown(connection: Connection, people: "Mapping[Identifier, Person]") -> None:
     """Name the pids that the chain does not have as patients of their custodians. They may be registered later."""
-    from p2pledger.custodian.service.identifier_import import unregistered
+    from p2pledger.custodian.patients.identifier_import import unregistered
 
     try:
         account = connection.organisation().account

@@ -212,7 +212,7 @@ def card(connection: Connection, organisation: str | None) -> None:
 
 def known_rows(connection: Connection, found: "list[RegisteredIdentity]") -> list[dict[str, Any]]:
     """Return a row for each organisation where the wallet's owner is registered."""
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
 
     cards = connection.members()
     return [

@@ -29,7 +29,7 @@ def claim(connection: Connection, code: str | None) -> None:
     Example:
       p2pledger wallet claim --wallet alice.wallet
     """
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
     from p2pledger.wallet.claim_codes import ClaimCode
     from p2pledger.wallet.claims import claim_record
 

@@ -28,7 +28,7 @@ def follow(connection: Connection, genesis: Path, told: str | None, yes: bool) -
     from p2pledger.chain.genesis import GENESIS_BYTES_MAX, parse_genesis
     from p2pledger.chain.member_names import NamedMember, member_named
     from p2pledger.cli.common.clock import machine_ms
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
     from p2pledger.primitives.ids import ChainId
     from p2pledger.wallet.chain_recovery import check_known, check_offer, remember
 

@@ -19,11 +19,10 @@ from p2pledger.cli.consents.display import entry_fields, say_advice, say_overvie
 from p2pledger.cli.consents.signing import Signing, read_card, show_preview, signing_options, situation_with, writer_for
 from p2pledger.client.plurals import counted, for_people
 from p2pledger.client.time_display import moment
-from p2pledger.i18n import ENGLISH, Language
+from p2pledger.health.i18n import ENGLISH, Language
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
-    from p2pledger.audit.sentences import Explainer
     from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.log_gaps import PartialLog
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
     from p2pledger.client.policies import ChosenTemplate
     from p2pledger.health.consent.contracts import Consent
     from p2pledger.health.records.erasure import Erasure
+    from p2pledger.records.audit.sentences import Explainer
     from p2pledger.wallet.consent_effects import Situation
     from p2pledger.wallet.consents import ConsentCard
     from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
@@ -93,7 +93,7 @@ class _Entry:
 def _show_entries(
     connection: Connection, entries: list[_Entry], cards: "list[ConsentCard]", language: str | None
 ) -> None:
-    from p2pledger.audit.sentences import is_partial
+    from p2pledger.records.audit.sentences import is_partial
 
     explainer, conditions, rows = explainer_for(connection, language), _conditions(connection), []
     spoken = ENGLISH if explainer is None else explainer.language
@@ -118,10 +118,10 @@ def _described(
     connection: Connection, entry: _Entry, cards: "Sequence[ConsentCard]", explainer: "Explainer | None"
 ) -> dict[str, str]:
     """Describe a consent in phrases for `who`, `what`, `why` and `now`, and without an explainer also `until`."""
-    from p2pledger.audit import words
-    from p2pledger.audit.readers import card_of
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.health.consent.blocks import is_block
+    from p2pledger.records.audit import words
+    from p2pledger.records.audit.readers import card_of
 
     consent, held = entry.consent, entry.situation.held
     card = card_of(consent.terms, cards)
@@ -185,9 +185,9 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
 
 def _history(connection: Connection, language: Language) -> Iterator[dict[str, Any]]:
     """Yield the proven enrolment history at each custodian, as rows of the translated log table."""
-    from p2pledger.audit import words
-    from p2pledger.audit.enrolment_history import describe_history
     from p2pledger.client.patients import patient_history
+    from p2pledger.records.audit import words
+    from p2pledger.records.audit.enrolment_history import describe_history
 
     async def fetch(ledger: "LedgerClient", one: "RegisteredIdentity") -> "PatientHistory":
         return await patient_history(ledger, one.persona.did)
@@ -207,7 +207,7 @@ def _history_rows(connection: Connection) -> Iterator[dict[str, Any]]:
 
 
 def _known_readers(connection: Connection, cards: tuple[Path, ...]) -> Mapping[bytes, str]:
-    from p2pledger.audit.readers import readers_in
+    from p2pledger.records.audit.readers import readers_in
 
     return readers_in(_read_checked_cards(connection, cards))
 
@@ -216,8 +216,8 @@ def _decisions(
     connection: Connection, names: Mapping[bytes, str], logs: "list[PartialLog]"
 ) -> Iterator[dict[str, Any]]:
     """Yield the log lines at each custodian, add its log to `logs`, and print any warnings and alerts for the owner."""
-    from p2pledger.audit import words
     from p2pledger.client.releases import NOT_YET
+    from p2pledger.records.audit import words
 
     members = connection.members()
     for one, (found, roles, guarding, alerts) in _at_each_organisation(connection, _log_and_warnings, "patient"):
@@ -281,8 +281,8 @@ def _translated_accesses(
 
 async def _log_and_warnings(ledger: "LedgerClient", one: "RegisteredIdentity") -> Any:
     """Fetch the log, the roles of its readers, the guardian status and the integrity alerts."""
-    from p2pledger.audit.readers import roles_of
     from p2pledger.client.partial_log import available_log
+    from p2pledger.records.audit.readers import roles_of
     from p2pledger.records.integrity import alerts_about
 
     about = await _guarding(ledger, one), await alerts_about(ledger, one.persona.did)
@@ -301,8 +301,8 @@ def _translated_erasures(connection: Connection, explainer: "Explainer") -> Iter
 
 def _erasure_rows(connection: Connection) -> Iterator[dict[str, Any]]:
     """Yield the owner's erasure requests as rows of the log table."""
-    from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.records.audit import words
 
     members = connection.members()
     for one, erasures in _at_each_organisation(connection, _erasures, "patient"):
@@ -455,7 +455,7 @@ def _read_checked_cards(connection: Connection, paths: tuple[Path, ...]) -> "lis
 
 
 def _name(connection: Connection, one: "RegisteredIdentity") -> str:
-    from p2pledger.audit import words
+    from p2pledger.records.audit import words
 
     name = words.organisation(one.persona.organisation, connection.members())
     return f"{name} ({one.persona.did[:4].hex()})" if one.is_duplicate else name

@@ -22,7 +22,7 @@ def archive() -> None:
 @with_session
 def list_(session: CommandContext) -> None:
     """List this home's archives."""
-    from p2pledger.storage.archives import archives_in
+    from p2pledger.node.storage.archives import archives_in
 
     folder = session.load_home().archives
     found = [] if folder is None else archives_in(folder)
@@ -82,7 +82,7 @@ def import_(session: CommandContext, files: tuple[Path, ...]) -> None:
     Stop the node first. The blocks must reach up to the oldest one that the node still has. Change the [retention]
     settings beforehand, or the node will archive them again.
     """
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
     from p2pledger.node.maintenance.archives import restore_archives
 
     home = Home.load(session.home, os.environ)

@@ -26,9 +26,9 @@ def compact(session: CommandContext, anyway: bool) -> None:
     Example:
       p2pledger node compact
     """
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
+    from p2pledger.home.home_lock import holder_of
     from p2pledger.node.maintenance.online_compaction import compacted_by_node
-    from p2pledger.storage.home_lock import holder_of
 
     home = Home.load(session.home, os.environ)
     if holder_of(home.layout.lock) is not None:

@@ -46,7 +46,7 @@ def check(session: CommandContext, outgoing: Path | None) -> None:
 
 def _check_outgoing(path: Path) -> None:
     require_gateway_libraries()
-    from p2pledger.http.outgoing import read_outgoing
+    from p2pledger.service.http.outgoing import read_outgoing
 
     outgoing = read_outgoing(path)
     if problem := outgoing.problem(time.time()):
@@ -56,9 +56,9 @@ def _check_outgoing(path: Path) -> None:
 
 
 def _check_home(session: CommandContext) -> None:
+    from p2pledger.home.config import Config
     from p2pledger.hospital.derived import gateway_folder
     from p2pledger.hospital.services import check_sections
-    from p2pledger.node.config import Config
 
     home, defaults = session.load_home(), Config().flat()
     check_sections(Connection(session, None, (), None, None))

@@ -45,7 +45,7 @@ def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tupl
       p2pledger doctor --home /var/lib/p2pledger
     """
     from p2pledger.hospital.doctor import run_checks
-    from p2pledger.node.monitoring.logs import configure_logs
+    from p2pledger.service.logs import configure_logs
 
     configure_logs("error", "console", sys.stderr)  # Only the report belongs on stdout.
     report = run_checks(connection, certificates, gateways)

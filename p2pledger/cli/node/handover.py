@@ -35,9 +35,9 @@ def hand_over(connection: Connection, successor: str, target: Path, yes: bool, g
     Example:
       p2pledger member hand-over "Lakeside Hospital" --to city.handover
     """
+    from p2pledger.custodian.backup.handover import write_handover
+    from p2pledger.custodian.backup.handover_checks import active_organisation, require_transferable
     from p2pledger.custodian.daemon import require_fresh_state
-    from p2pledger.custodian.handover import write_handover
-    from p2pledger.custodian.handover_checks import active_organisation, require_transferable
 
     home, chosen = connection.home(), connection.organisation_id(successor)
     if chosen == home.card.organisation:
@@ -79,9 +79,9 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
       p2pledger member take-over city.handover --to /srv/p2pledger/city \\
           --listen 0.0.0.0:7433
     """
+    from p2pledger.custodian.backup.handover import open_all, taking_over
+    from p2pledger.custodian.backup.handover_checks import require_transferable, successor_settings
     from p2pledger.custodian.daemon import committed_roots, require_fresh_state
-    from p2pledger.custodian.handover import open_all, taking_over
-    from p2pledger.custodian.handover_checks import require_transferable, successor_settings
 
     if not file.exists():
         raise InvalidInput(f"{file} does not exist; give the file that 'member hand-over' wrote")

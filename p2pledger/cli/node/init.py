@@ -41,9 +41,9 @@ def init(session: CommandContext, name: str, kind: str, organisation: str | None
           --card city.json
     """
     from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
-    from p2pledger.node.config import AUTO_ERASE, OWN_KEYS
+    from p2pledger.home.config import AUTO_ERASE, OWN_KEYS
+    from p2pledger.home.files import write_new
     from p2pledger.node.genesis.ceremony import card_to_json, init_member
-    from p2pledger.node.home.home import write_new
 
     if organisation is not None and not re.fullmatch(r"[0-9a-fA-F]{32}", organisation):
         raise InvalidInput(f"organisation {organisation!r} is not 32 hexadecimal digits")
@@ -80,9 +80,9 @@ def init_replacement(session: CommandContext, member_card: Path, card_path: Path
     CARD is the member's current card. The organisation's own keys do not change; give their folder with
     --organisation-keys.
     """
+    from p2pledger.home.files import read_text, write_new
     from p2pledger.node.genesis.ceremony import card_from_json, card_to_json, init_machine
     from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
-    from p2pledger.node.home.home import read_text, write_new
 
     if session.organisation_keys is None:
         raise InvalidInput(
@@ -123,11 +123,11 @@ def new_consensus_key(session: CommandContext, card_path: Path | None, yes: bool
 
     For the other keys, see 'keys rotate' and 'chain threshold-key refresh'.
     """
+    from p2pledger.home.files import write_new
+    from p2pledger.home.home_lock import exclusive_lock
     from p2pledger.node.genesis.ceremony import card_to_json
-    from p2pledger.node.home.home import write_new
     from p2pledger.node.keys.key_erasure import renew_consensus_key
     from p2pledger.node.keys.key_renewal import check_renewal
-    from p2pledger.storage.home_lock import exclusive_lock
 
     home = session.load_home()
     _require_new(card_path)
@@ -167,9 +167,9 @@ def join(session: CommandContext, file: Path, node_texts: tuple[str, ...]) -> No
     keys and published addresses, and needs no entries in p2p.peers for those that have published theirs.
     """
     from p2pledger.chain.genesis import parse_genesis
+    from p2pledger.home.address_book import update_address_book
+    from p2pledger.home.files import read_bounded
     from p2pledger.node.genesis.ceremony import install_genesis
-    from p2pledger.node.home.home import read_bounded
-    from p2pledger.storage.address_book import update_address_book
 
     signed = parse_genesis(read_bounded(file, GENESIS_BYTES_MAX))
     book = address_book_for_node(session, file, node_texts)
@@ -187,8 +187,10 @@ def join(session: CommandContext, file: Path, node_texts: tuple[str, ...]) -> No
 @with_session
 def card(session: CommandContext) -> None:
     """Print this home's member card."""
+    from p2pledger.home.files import read_text
+    from p2pledger.home.home import existing_home
+    from p2pledger.home.layout import Layout
     from p2pledger.node.genesis.ceremony import card_from_json, card_to_json
-    from p2pledger.node.home.home import Layout, existing_home, read_text
 
     path = Layout(existing_home(session.home)).card
     click.echo(card_to_json(card_from_json(read_text(path), str(path))), nl=False)

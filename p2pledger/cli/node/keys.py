@@ -5,7 +5,7 @@ import click
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.node.home.layout import FOUNDING
+from p2pledger.home.layout import FOUNDING
 from p2pledger.primitives.errors import InvalidInput
 
 PURPOSES = {
@@ -33,8 +33,8 @@ def show(session: CommandContext) -> None:
     """
     import os
 
-    from p2pledger.node.config import load_config
-    from p2pledger.node.home.home import load_node_keys, load_organisation_keys, load_seed
+    from p2pledger.home.config import load_config
+    from p2pledger.home.home import load_node_keys, load_organisation_keys, load_seed
     from p2pledger.primitives.crypto import SigningKey
 
     layout = session.layout()
@@ -66,7 +66,7 @@ def phrase(session: CommandContext, name: str) -> None:
     Example:
       p2pledger keys phrase consensus
     """
-    from p2pledger.node.home.home import load_seed
+    from p2pledger.home.home import load_seed
     from p2pledger.wallet.phrase import phrase_of
 
     layout = session.layout()
@@ -82,9 +82,9 @@ def restore(connection: Connection, name: str) -> None:
 
     If you have used 'keys rotate', restore 'account' last, because a node must confirm that it is the current key.
     """
+    from p2pledger.home.files import read_text
     from p2pledger.hospital.key_restore import restore_key
     from p2pledger.node.genesis.ceremony import card_from_json
-    from p2pledger.node.home.home import read_text
     from p2pledger.wallet.phrase import secret_of
 
     session = connection.session
@@ -106,11 +106,11 @@ def to_token(session: CommandContext) -> None:
     """
     import os
 
-    from p2pledger.node.config import load_config
-    from p2pledger.node.home.home import load_seed
-    from p2pledger.node.keys.hsm import move_key
+    from p2pledger.home.config import load_config
+    from p2pledger.home.home import load_seed
+    from p2pledger.home.home_lock import exclusive_lock
+    from p2pledger.home.hsm import move_key
     from p2pledger.primitives.crypto import SigningKey
-    from p2pledger.storage.home_lock import exclusive_lock
 
     layout = session.layout()
     signer = load_config(layout.config, os.environ).signer
@@ -129,9 +129,9 @@ def make_next(session: CommandContext) -> None:
     """Create the organisation's next account key, for 'keys rotate' or 'member rekey'."""
     import secrets
 
-    from p2pledger.node.home.home import load_organisation_keys, load_seed
+    from p2pledger.home.files import create_private
+    from p2pledger.home.home import load_organisation_keys, load_seed
     from p2pledger.primitives.crypto import SigningKey
-    from p2pledger.storage.files import create_private
 
     layout = session.layout()
     box = load_organisation_keys(layout).box.public

@@ -70,7 +70,7 @@ def _through_restarts(connection: Connection, work: "Callable[[LedgerClient], Aw
     """Keep asking while this home's node is running. It closes its port for a while at the end of a state sync."""
     import time
 
-    from p2pledger.storage.home_lock import holder_of
+    from p2pledger.home.home_lock import holder_of
 
     silent = 0
     while True:

@@ -16,8 +16,8 @@ from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
 from p2pledger.sdk.connector import NODE_FORM
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.member_backup import BackupFolder
-    from p2pledger.store.folder import StoreFolder
+    from p2pledger.custodian.backup.member import BackupFolder
+    from p2pledger.service.database.folder import StoreFolder
 
 _ITEMS_SHOWN = 10
 _PATH = click.Path(file_okay=False, path_type=Path)
@@ -74,7 +74,7 @@ def backup(
     import os
 
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.member_backup import back_up, keep_newest
+    from p2pledger.custodian.backup.member import back_up, keep_newest
     from p2pledger.hospital.derived import own_gateway
     from p2pledger.node.home.backup import CopyRateLimiter
 
@@ -156,7 +156,7 @@ def drill(
     Example:
       p2pledger member drill /mnt/backup
     """
-    from p2pledger.custodian.restore_drill import Drill
+    from p2pledger.custodian.backup.restore_drill import Drill
 
     source = _backup_folder(folder, keys)
     chosen = source.chosen(name).name
@@ -183,8 +183,8 @@ def restore(session: CommandContext, folder: Path, keys: Path | None, name: str 
       p2pledger member restore /mnt/backup --home /var/lib/p2pledger
     """
     from p2pledger.client.time_display import moment
-    from p2pledger.custodian import member_backup
-    from p2pledger.custodian.restore_losses import ALL_KINDS
+    from p2pledger.custodian.backup import member as member_backup
+    from p2pledger.custodian.backup.restore_losses import ALL_KINDS
 
     source, root = _backup_folder(folder, keys), session.home.absolute()
     has_vault = bool(source.chosen(name) and source.vault_sets())
@@ -238,9 +238,9 @@ def losses(connection: Connection, accept: bool, rolled_back: bool) -> None:
       p2pledger member losses
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian import restore_losses as lost
-    from p2pledger.custodian.restore_comparison import compare, is_uncompared
-    from p2pledger.store.restores import UNKNOWN_AGE
+    from p2pledger.custodian.backup import restore_losses as lost
+    from p2pledger.custodian.backup.restore_comparison import compare, is_uncompared
+    from p2pledger.service.database.restores import UNKNOWN_AGE
 
     home = connection.home()
     tables = lost.tables_of(home)
@@ -284,6 +284,6 @@ def _gateway_stores(folder: Path) -> "StoreFolder":
 
 
 def _backup_folder(folder: Path, keys: Path | None) -> "BackupFolder":
-    from p2pledger.custodian.member_backup import BackupFolder
+    from p2pledger.custodian.backup.member import BackupFolder
 
     return BackupFolder(folder.resolve(), (keys or folder / "keys").resolve())

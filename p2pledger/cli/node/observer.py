@@ -42,9 +42,9 @@ def create_observer(
     Add --node if a source joined after the genesis or has replaced its machine.
     """
     from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
+    from p2pledger.home.address_book import update_address_book
+    from p2pledger.home.files import read_bounded, write_new
     from p2pledger.node.genesis.ceremony import init_observer
-    from p2pledger.node.home.home import read_bounded, write_new
-    from p2pledger.storage.address_book import update_address_book
 
     signed = parse_genesis(read_bounded(genesis, GENESIS_BYTES_MAX))
     book = address_book_for_node(session, genesis, node_texts)
@@ -61,7 +61,7 @@ def create_observer(
 def _setting(source: str, members: "Sequence[NamedMember]") -> str:
     """Convert MEMBER=HOST:PORT to a line of config.toml. Raise InvalidInput if it is malformed."""
     from p2pledger.chain.member_names import member_named
-    from p2pledger.node.config import Address
+    from p2pledger.home.config import Address
 
     member, _, where = source.rpartition("=")
     if not re.fullmatch("[0-9a-fA-F]{64}", member):

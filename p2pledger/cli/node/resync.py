@@ -30,8 +30,8 @@ def resync(session: CommandContext, yes: bool) -> None:
     Exits with status 1 if this program computes a different state from the chain's. The node then stays halted.
     """
     from p2pledger.engine.executor import RootMismatch
+    from p2pledger.home.home import Home
     from p2pledger.node.application import rules_of
-    from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.resync import stopped
 
     home = Home.load(session.home, os.environ)

@@ -20,9 +20,9 @@ def signer(session: CommandContext, accept_resign_risk: bool) -> None:
     """
     import trio
 
-    from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.node.process import become_daemon
     from p2pledger.node.standby.signer_daemon import opened_signer_store, serve_signer
+    from p2pledger.service.logs import configure_logs
+    from p2pledger.service.process import become_daemon
 
     become_daemon()
     home = session.load_home()

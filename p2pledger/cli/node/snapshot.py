@@ -25,7 +25,7 @@ def save(session: CommandContext, file: Path) -> None:
 
     Stop the node first.
     """
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
     from p2pledger.node.maintenance.snapshot import saved_to
 
     saved = saved_to(Home.load(session.home, os.environ), file)
@@ -51,7 +51,7 @@ def install(session: CommandContext, file: Path) -> None:
     If the node could not continue from the snapshot, for example because it has archived later blocks, its state stays
     as it is. The command then only takes log lines that the node lacks, or exits with status 78 if there are none.
     """
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
     from p2pledger.node.maintenance.snapshot import install
 
     home = Home.load(session.home, os.environ)

@@ -15,8 +15,8 @@ from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Rejected, Unavailable
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.backup import Backups, BackupSet
-    from p2pledger.vault.objects import ObjectStore
+    from p2pledger.custodian.backup.vault import Backups, BackupSet
+    from p2pledger.records.objects.objects import ObjectStore
 
 _SET = click.argument("set_id", metavar="SET", type=Hex(16))
 _FROM = click.option(
@@ -47,7 +47,7 @@ def create(connection: Connection, folder: Path) -> None:
       p2pledger vault backup create --to /mnt/backup
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.machines import note_backup_keys
+    from p2pledger.custodian.two_machines.machines import note_backup_keys
 
     note_backup_keys(connection.home())
     one = backups_of(connection).make(_store(connection), folder, now_ms())
@@ -95,7 +95,7 @@ def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
     Manifests in the set replace those in the vault. Records that were erased after the backup are then deleted
     again. If no node can tell which those are, run 'erase recheck' later.
     """
-    from p2pledger.custodian.store_places import StorePlace
+    from p2pledger.custodian.erasure.store_places import StorePlace
 
     backups = backups_of(connection)
     found = _found(backups, set_id, folder)
@@ -125,7 +125,7 @@ def _store(connection: Connection) -> "ObjectStore":
 
 def backups_of(connection: Connection) -> "Backups":
     """Open the store, in the home directory, of the keys that encrypt the vault's backup sets."""
-    from p2pledger.custodian.backup import Backups
-    from p2pledger.node.home.layout import Layout
+    from p2pledger.custodian.backup.vault import Backups
+    from p2pledger.home.layout import Layout
 
     return Backups(Layout(connection.session.home).vault_backups)

@@ -13,7 +13,7 @@ from p2pledger.hospital.desk import Desk
 from p2pledger.moved import names_of
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.service.patient_index import Identifier
+    from p2pledger.custodian.patients.index import Identifier
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.custodian.erasure import EraseOrder, EraseReport, ErasureContext, ErasureFiles
+    from p2pledger.custodian.erasure.steps import EraseOrder, EraseReport, ErasureContext, ErasureFiles
     from p2pledger.health.records.erasure import Erasure
 
 _SUBCOMMANDS = {"decide": "records.erase_request:decide", "request": "records.erase_request:request"}
@@ -55,8 +55,8 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     import trio
 
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.erasure_run import ErasureRun
-    from p2pledger.custodian.store_places import StorePlace
+    from p2pledger.custodian.erasure.procedure import ErasureRun
+    from p2pledger.custodian.erasure.store_places import StorePlace
 
     erasure = ErasureRun(connection.home(), erase_id, now_ms, say, accept_loss)
     asked, patient = connection.ask(connection.organisation().account, erasure.fetch_accepted)
@@ -78,8 +78,8 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
 def _write_order(
     connection: Connection, context: "ErasureContext", erase_id: bytes, order: "EraseOrder | None", file: Path
 ) -> None:
-    from p2pledger.custodian.erasure import sign_order
-    from p2pledger.node.home.home import write_new
+    from p2pledger.custodian.erasure.steps import sign_order
+    from p2pledger.home.files import write_new
     from p2pledger.primitives.codec import encode
 
     if order is None:
@@ -110,13 +110,13 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path, accept_lo
     If the command is interrupted, run it again.
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.erasure import (
+    from p2pledger.custodian.erasure.procedure import ErasureRun
+    from p2pledger.custodian.erasure.steps import (
         account_of,
         check_order,
         proven_erasure,
     )
-    from p2pledger.custodian.erasure_run import ErasureRun
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
 
     organisation = connection.organisation()
 
@@ -144,7 +144,7 @@ def certify(connection: Connection, erase_id: bytes) -> None:
     has the certificate.
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.erasure_run import ErasureRun
+    from p2pledger.custodian.erasure.procedure import ErasureRun
 
     erasure = ErasureRun(connection.home(), erase_id, now_ms, say)
     work = partial(erasure.certify, papers=_erasure_files(connection), is_attended=sys.stdin.isatty())
@@ -184,9 +184,9 @@ def status(connection: Connection, pid: bytes | None, language: str | None) -> N
     Example:
       p2pledger erase status
     """
-    from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.i18n import ENGLISH
+    from p2pledger.health.i18n import ENGLISH
+    from p2pledger.records.audit import words
 
     if connection.wallet_file is not None and pid is None:
         pid = connection.persona().did
@@ -244,13 +244,13 @@ def holder(connection: Connection, name: str, leave: bool) -> None:
 
 
 def _erasure_context(connection: Connection) -> "ErasureContext":
-    from p2pledger.custodian.erasure_recheck import erasure_context
+    from p2pledger.custodian.erasure.rechecks import erasure_context
 
     return erasure_context(connection.home(), vault_of(connection, connection.organisation()))
 
 
 def _erasure_files(connection: Connection) -> "ErasureFiles":
-    from p2pledger.custodian.erasure import ErasureFiles
+    from p2pledger.custodian.erasure.steps import ErasureFiles
 
     return ErasureFiles(connection.home().layout.erasures, tables_of(connection))
 

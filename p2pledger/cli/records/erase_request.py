@@ -19,9 +19,9 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.custodian.erasure import EraseLetter
-    from p2pledger.custodian.erasure_decision import ErasureDecider
-    from p2pledger.custodian.service.erasure_letters import ErasureLetters
+    from p2pledger.custodian.erasure.decision import ErasureDecider
+    from p2pledger.custodian.erasure.letters import ErasureLetters
+    from p2pledger.custodian.erasure.steps import EraseLetter
     from p2pledger.health.records.commitments import RecordRef
     from p2pledger.health.records.erasure import Erasure
 
@@ -60,9 +60,9 @@ def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, n
       p2pledger erase request --wallet alice.wallet --at "City Hospital" \\
           --record $BATCH/0-4 --letter erase.letter
     """
-    from p2pledger.custodian.erasure import EraseLetter
+    from p2pledger.custodian.erasure.steps import EraseLetter
     from p2pledger.health.records.erasure import Asker
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
     from p2pledger.sdk.lookups import box_of
 
     asker: Asker
@@ -115,9 +115,9 @@ def decide(
     Once you accept it, no reader can decrypt the records any more. Members in vault.replicas are first registered as
     holders of copies, if they are not yet. If the command is interrupted, run it again with the same decision.
     """
+    from p2pledger.custodian.erasure.letters import ErasureLetters
     from p2pledger.custodian.ingest.chain_steps import register_replica_holders
     from p2pledger.custodian.service.database import open_tables
-    from p2pledger.custodian.service.erasure_letters import ErasureLetters
 
     if (basis is None) == (refuse or bool(kept)):
         raise InvalidInput("--refuse and --keep need --basis, and --basis is allowed only with one of them")
@@ -139,8 +139,8 @@ def decide(
 
 
 def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None) -> "EraseLetter":
-    from p2pledger.custodian.erasure import EraseLetter
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.custodian.erasure.steps import EraseLetter
+    from p2pledger.home.files import read_bounded
 
     if file is not None:
         return EraseLetter.opened(read_bounded(file, 4 * 1024 * 1024), letters.custodian.box, asked.request)
@@ -150,8 +150,8 @@ def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None)
 
 
 def _decider(connection: Connection) -> "ErasureDecider":
-    from p2pledger.custodian.erasure_decision import ErasureDecider
-    from p2pledger.custodian.erasure_versions import ErasurePlans
+    from p2pledger.custodian.erasure.decision import ErasureDecider
+    from p2pledger.custodian.erasure.versions import ErasurePlans
 
     vault = vault_of(connection, connection.organisation())
     plans = ErasurePlans(connection.home().layout.erasures, tables_of(connection))

@@ -11,7 +11,7 @@ from p2pledger.cli.common.values import Hex
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
-    from p2pledger.custodian.erasure_recheck import Rechecked
+    from p2pledger.custodian.erasure.rechecks import Rechecked
     from p2pledger.health.records.erasure import Erasure
     from p2pledger.primitives.codec import Record
 
@@ -39,7 +39,7 @@ def erasures_of(connection: Connection, pid: bytes | None) -> "list[Erasure]":
 def recheck_now(connection: Connection) -> "Rechecked":
     """Repeat the chain's erasures in this home."""
     from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.erasure_recheck import recheck_vault
+    from p2pledger.custodian.erasure.rechecks import recheck_vault
 
     home, organisation = connection.home(), connection.organisation()
     vault = vault_of(connection, organisation)

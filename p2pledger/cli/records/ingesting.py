@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from p2pledger.custodian.ingest.pipeline import IngestRun
     from p2pledger.custodian.ingest.seal import PreparedBatch
     from p2pledger.custodian.ingest.split_by_patient import Charts
-    from p2pledger.fhir.spans import ExtractedResource
+    from p2pledger.health.fhir.spans import ExtractedResource
     from p2pledger.records.vault import Progress, Vault
 
 ONE_TIME = click.option(
@@ -62,7 +62,7 @@ def ingest_files(connection: Connection, files: "Sequence[Path]", options: Inges
     """Run an ingest, ask about doubtful patients, and print what was and was not stored."""
     from p2pledger.custodian.ingest.chain_steps import reject_both_modes
     from p2pledger.custodian.ingest.file_ingest import FileIngest
-    from p2pledger.fhir.identity import server_named
+    from p2pledger.health.fhir.identity import server_named
 
     one_time, without_release = options.one_time, options.without_release
     reject_both_modes(one_time, without_release)

@@ -15,8 +15,8 @@ from p2pledger.primitives.errors import InvalidInput, StoreError
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from p2pledger.terminology.derived import DerivedTable
-    from p2pledger.terminology.roots import Roots
+    from p2pledger.custodian.terminology.derived import DerivedTable
+    from p2pledger.custodian.terminology.roots import Roots
 
 _FILE = click.Path(dir_okay=False, path_type=Path)
 _TEXT_BYTES_MAX = 4 * 1024 * 1024
@@ -36,7 +36,7 @@ def show_roots() -> None:
     Example:
       p2pledger labels roots
     """
-    from p2pledger.fhir.tables import shipped_text
+    from p2pledger.health.fhir.tables import shipped_text
 
     click.echo(shipped_text("roots.toml"), nl=False)
 
@@ -74,8 +74,8 @@ def build(
       p2pledger labels build SnomedCT_InternationalRF2.zip RxNorm_full.zip Loinc.zip
       p2pledger labels build --server https://terminology.city.example/fhir
     """
-    from p2pledger.terminology.releases import derive_from_releases
-    from p2pledger.terminology.roots import Roots
+    from p2pledger.custodian.terminology.releases import derive_from_releases
+    from p2pledger.custodian.terminology.roots import Roots
 
     if bool(releases) == bool(server) or (not server and (token_file or outgoing)):
         raise click.UsageError("name either release files, or --server with its options")
@@ -91,10 +91,10 @@ def build(
 
 def _from_server(url: str, token_file: Path | None, outgoing: Path | None, roots: "Roots") -> "Iterator[DerivedTable]":
     require_gateway_libraries()
-    from p2pledger.http.outgoing import read_outgoing
+    from p2pledger.custodian.terminology.expansions import TerminologyServer
+    from p2pledger.custodian.terminology.from_server import derive_from_server
     from p2pledger.portal.staff.sign_in import is_secure_url
-    from p2pledger.terminology.expansions import TerminologyServer
-    from p2pledger.terminology.from_server import derive_from_server
+    from p2pledger.service.http.outgoing import read_outgoing
 
     if not url.startswith(("http://", "https://")) or "@" in url:
         raise InvalidInput("--server must be a URL without a login, such as https://terminology.city.example/fhir")
@@ -105,8 +105,8 @@ def _from_server(url: str, token_file: Path | None, outgoing: Path | None, roots
 
 
 def _write(table: "DerivedTable", roots: "Roots", folder: Path) -> dict[str, object]:
-    from p2pledger.custodian.operator_files import FILE_BYTES_MAX
-    from p2pledger.storage.files import make_folder, put_private, sync_folder
+    from p2pledger.custodian.two_machines.operator_files import FILE_BYTES_MAX
+    from p2pledger.home.files import make_folder, put_private, sync_folder
 
     path, data = folder / table.file_name, table.text(roots, f"{datetime.now(UTC):%Y-%m-%d}").encode()
     if len(data) > FILE_BYTES_MAX:
@@ -132,7 +132,7 @@ def _progress(name: str, done: int, total: int) -> None:
 
 
 def _text(path: Path) -> str:
-    from p2pledger.custodian.operator_files import read_file
+    from p2pledger.custodian.two_machines.operator_files import read_file
     from p2pledger.primitives.text import text_of
 
     if (data := read_file(path, _TEXT_BYTES_MAX)) is None:

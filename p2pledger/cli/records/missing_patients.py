@@ -13,8 +13,8 @@ from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.service.enrolment_hold import MissingPatient
-    from p2pledger.custodian.service.patient_desk import PatientDesk
+    from p2pledger.custodian.patients.desk import PatientDesk
+    from p2pledger.custodian.patients.enrolment_hold import MissingPatient
 
 _CLERK = click.option(
     "--clerk", required=True, metavar="SUBJECT", help="Who has checked this, as the staff list names them."
@@ -33,8 +33,8 @@ def missing(options: DeskOptions) -> None:
     Example:
       p2pledger patient missing
     """
-    from p2pledger.custodian.patient_resource import patient_resource
-    from p2pledger.custodian.service.patient_index import identifiers_in
+    from p2pledger.custodian.patients.index import identifiers_in
+    from p2pledger.custodian.patients.patient_resource import patient_resource
 
     patients, vault = _missing(options), home_vault(options.connection, options.connection.home())
     rows = [
@@ -109,8 +109,8 @@ def dismiss(options: DeskOptions, pids: tuple[bytes, ...], is_all: bool, clerk: 
     Example:
       p2pledger patient dismiss 5f0c9a1e7b3d42c8a6e1f09d3b7c2a54 --clerk m.rossi
     """
-    from p2pledger.custodian.restore_losses import tables_of
-    from p2pledger.custodian.service.enrolment_hold import HoldRows
+    from p2pledger.custodian.backup.restore_losses import tables_of
+    from p2pledger.custodian.patients.enrolment_hold import HoldRows
 
     if is_all == bool(pids):
         raise InvalidInput("give either the pids from 'p2pledger patient missing', or --all")
@@ -129,9 +129,9 @@ def dismiss(options: DeskOptions, pids: tuple[bytes, ...], is_all: bool, clerk: 
 
 
 def _missing(options: DeskOptions) -> "list[MissingPatient]":
-    from p2pledger.custodian.restore_comparison import compare, is_uncompared
-    from p2pledger.custodian.restore_losses import tables_of
-    from p2pledger.custodian.service.enrolment_hold import missing_patients
+    from p2pledger.custodian.backup.restore_comparison import compare, is_uncompared
+    from p2pledger.custodian.backup.restore_losses import tables_of
+    from p2pledger.custodian.patients.enrolment_hold import missing_patients
 
     home = options.connection.home()
     tables = tables_of(home)
@@ -143,9 +143,9 @@ def _missing(options: DeskOptions) -> "list[MissingPatient]":
 def _require_listed(options: DeskOptions, clerk: str) -> None:
     """Raise InvalidInput unless the clerk is on the staff list. An organisation that has no list can name anybody."""
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.restore_losses import tables_of
-    from p2pledger.custodian.service.staff_file import read_staff_file, staff_files
-    from p2pledger.custodian.service.staff_pushed import PushedStore
+    from p2pledger.custodian.backup.restore_losses import tables_of
+    from p2pledger.custodian.staff.list_file import read_staff_file, staff_files
+    from p2pledger.custodian.staff.pushed import PushedStore
 
     home = options.connection.home()
     file = home.layout.root / home.config.vault.staff

@@ -15,12 +15,12 @@ from p2pledger.cli.common.values import ACTOR_KINDS, DurationValue, Hex, Instant
 from p2pledger.cli.records.desk import DeskOptions, clerk_options, numbers, with_desk
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.i18n import LANGUAGES, Language
+from p2pledger.health.i18n import LANGUAGES, Language
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
-    from p2pledger.custodian.service.patient_desk import PatientDesk
+    from p2pledger.custodian.patients.desk import PatientDesk
+    from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
     from p2pledger.health.consent.contracts import Consent
     from p2pledger.health.consent.proxies import DeceasedMark
     from p2pledger.health.vocabulary import Capacity
@@ -67,7 +67,7 @@ def show(options: DeskOptions, who: str) -> None:
     import trio
 
     from p2pledger.client.patients import patient_status
-    from p2pledger.custodian.people.directory import PatientDirectory
+    from p2pledger.custodian.patients.directory import PatientDirectory
 
     pid, vault = options.patient(who).pid, home_vault(options.connection, options.connection.home())
     trace_read(options.connection.home(), [pid])
@@ -143,8 +143,8 @@ def consent(
     """
     from p2pledger.cli.consents.consent_options import actor_of, purpose_of
     from p2pledger.client.patients import patient_status
-    from p2pledger.fhir.pcf import FOREVER_MS
-    from p2pledger.node.home.home import write_new
+    from p2pledger.health.fhir.pcf import FOREVER_MS
+    from p2pledger.home.files import write_new
     from p2pledger.wallet.consents import RepresentedPatient, Scope, grant_consent
 
     own, named = options.connection.home().card.organisation, [purpose_of(text) for text in purposes]
@@ -201,7 +201,7 @@ def object_(
           --document form.pdf --clerk m.rossi --gateway gw
     """
     from p2pledger.cli.consents.consent_options import purpose_of
-    from p2pledger.fhir.pcf import FOREVER_MS
+    from p2pledger.health.fhir.pcf import FOREVER_MS
     from p2pledger.wallet.enrolment import objection
 
     named = [*dict.fromkeys(purpose_of(text) for text in purposes)]
@@ -264,8 +264,8 @@ def claim_code(
     Example:
       p2pledger patient claim-code Patient/123 --letter letter.html --gateway gw
     """
-    from p2pledger.custodian.claim_letter import ClaimLetter, addressee_of
-    from p2pledger.node.home.home import write_new
+    from p2pledger.custodian.patients.claim_letter import ClaimLetter, addressee_of
+    from p2pledger.home.files import write_new
 
     _require_new(letter)
     named, persona = options.patient(who), options.clerk(clerk, clerk_wallet)
@@ -293,7 +293,7 @@ def merge(options: DeskOptions, who: str, other: str) -> None:
     Example:
       p2pledger patient merge Patient/123 Patient/456 --gateway gw
     """
-    from p2pledger.custodian.service.patient_desk import UPGRADE
+    from p2pledger.custodian.patients.desk import UPGRADE
 
     pids = options.patient(who).pid, options.patient(other).pid
 

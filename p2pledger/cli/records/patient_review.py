@@ -12,7 +12,7 @@ from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.service.review_desk import ComparedRecord
+    from p2pledger.custodian.patients.review_desk import ComparedRecord
 
 _SIDE = ("pid", "numbers", "name", "born")
 
@@ -24,9 +24,9 @@ def review(options: DeskOptions) -> None:
 
     If they are one person, run 'patient merge'. Otherwise run 'patient distinct'.
     """
-    from p2pledger.custodian.people.survey import survey
-    from p2pledger.custodian.service.review_desk import ReviewDesk
-    from p2pledger.store.errors import LockBusy
+    from p2pledger.custodian.patients.review_desk import ReviewDesk
+    from p2pledger.custodian.patients.survey import survey
+    from p2pledger.service.database.errors import LockBusy
 
     vault = home_vault(options.connection, options.connection.home())
     try:
@@ -71,7 +71,7 @@ def distinct(
     Example:
       p2pledger patient distinct Patient/123 Patient/456 --gateway gw
     """
-    from p2pledger.custodian.service.review_desk import FormNeeded, ReviewDesk
+    from p2pledger.custodian.patients.review_desk import FormNeeded, ReviewDesk
 
     pid, second = options.patient(who).pid, options.patient(other).pid
     form = None if document is None else options.form(document, clerk, clerk_wallet)
@@ -90,8 +90,8 @@ def joined(options: DeskOptions) -> None:
 
     Release 0.3.0 joined patients who shared any identifier. Part them with 'patient split'. This reads every patient.
     """
+    from p2pledger.custodian.patients.identity_splits import joined_identities
     from p2pledger.custodian.service.database import open_tables
-    from p2pledger.custodian.service.identity_splits import joined_identities
 
     custodian = options.connection.organisation().custodian
     tables = open_tables(options.connection.home(), custodian)
@@ -113,7 +113,7 @@ def split(options: DeskOptions, identifiers: tuple[str, ...]) -> None:
     Example:
       p2pledger patient split 'https://city.example/mrn|1002' Patient/456 --gateway gw
     """
-    from p2pledger.custodian.service.review_desk import ReviewDesk
+    from p2pledger.custodian.patients.review_desk import ReviewDesk
 
     named = [options.identifier(text) for text in identifiers]
     old, new = options.run(lambda desk: ReviewDesk(desk).split(named))

@@ -50,7 +50,7 @@ def patients_given(texts: Sequence[str], table: Path | None) -> Given:
 
 
 def _rows(table: Path) -> list[tuple[int, list[str]]]:
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.primitives.table import read_rows
     from p2pledger.primitives.text import OR_WINDOWS_1252
 

@@ -83,8 +83,8 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
 @with_connection
 def open_(connection: Connection, ref: str, target: Path | None, offline: bool) -> None:
     """As the custodian, decrypt a record in this home's vault and check it against the chain."""
-    from p2pledger.custodian.own_reads import unerased_root
-    from p2pledger.node.home.home import write_new
+    from p2pledger.custodian.reads.own_reads import unerased_root
+    from p2pledger.home.files import write_new
 
     name = ref_of(ref)
     custodian = connection.organisation()

@@ -27,7 +27,7 @@ def check(connection: Connection, files: tuple[Path, ...]) -> None:
     Exits with status 5 if a sensitivity label was removed and the patient's log does not say so. The files then prove
     this to every member.
     """
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.records import lost_labels
 
     held = [one for file in files for one in lost_labels.load(read_text(file, lost_labels.CHARACTERS_MAX))]

@@ -63,7 +63,7 @@ def document(
     """
     from p2pledger.custodian.ingest import documents
     from p2pledger.custodian.ingest.file_ingest import FileIngest
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
     from p2pledger.primitives import limits
     from p2pledger.records.media import media_type_of
 

@@ -67,7 +67,7 @@ def index(
     """
     from dataclasses import replace
 
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
     from p2pledger.records.chart_index import ChartIndex
 
     if did is not None and with_earlier:
@@ -213,8 +213,8 @@ def get(
           --index chart.index --card consent.card --purpose treatment \\
           --class allergy
     """
-    from p2pledger.custodian.service.release_judge import WITHHELD
-    from p2pledger.node.home.home import write_new
+    from p2pledger.custodian.reads.release_judge import WITHHELD
+    from p2pledger.home.files import write_new
     from p2pledger.records.lost_labels import dump
     from p2pledger.records.reader import OwnVault, read_records, read_unrefused
     from p2pledger.sdk.record_access import alerting, tickets_of
@@ -268,8 +268,8 @@ def handover(connection: Connection, pid: bytes, folder: Path) -> None:
 
     To pass all records to a successor before closing down, use 'member hand-over'.
     """
+    from p2pledger.records.objects.objects import DirectoryStore
     from p2pledger.records.patient_export import hand_over
-    from p2pledger.vault.objects import DirectoryStore
 
     records = hand_over(vault_of(connection, connection.organisation()), pid, DirectoryStore(folder))
     if not records:
@@ -293,8 +293,8 @@ def export(connection: Connection, store: Path, folder: Path) -> None:
 
     The export includes proofs, your access log, and a script that verifies them.
     """
+    from p2pledger.records.objects.objects import DirectoryStore
     from p2pledger.records.patient_export import own_batches, write_export
-    from p2pledger.vault.objects import DirectoryStore
 
     persona = connection.persona()
     boxes = [persona.box, *connection.wallet().former_boxes(persona.organisation)]
@@ -334,9 +334,9 @@ def source_of(connection: Connection, ticket: "Ticket", vault: str | None = None
 
 def _judged_vault(connection: Connection, ledger: "LedgerClient") -> "Source":
     """Return this home's vault, with the safeguards that its service would apply to the client's reader."""
+    from p2pledger.custodian.patients.link_lookups import FoundLinks, LinkLookups
+    from p2pledger.custodian.reads.release_judge import JudgedVault
     from p2pledger.custodian.service.database import open_tables
-    from p2pledger.custodian.service.link_lookups import FoundLinks, LinkLookups
-    from p2pledger.custodian.service.release_judge import JudgedVault
     from p2pledger.hospital.merge_links import follow_links
 
     async def follow(pid: bytes, wait_s: float) -> FoundLinks:
@@ -378,7 +378,7 @@ def _wanted(
 
 
 def _chosen(index_file: Path | None, classes: tuple[str, ...], refs: tuple[str, ...], is_all: bool) -> "ChartIndex":
-    from p2pledger.node.home.home import read_text
+    from p2pledger.home.files import read_text
     from p2pledger.records.chart_index import CHARACTERS_MAX, ChartIndex
 
     if index_file is None:
@@ -423,9 +423,8 @@ def _advice(code: int, unsaid: list[str], records: int) -> str:
 
 
 def _write_records(reading: "ReadResult", folder: Path | None) -> None:
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import make_private_folder, write_new
     from p2pledger.records.media import ending_of, line_of
-    from p2pledger.storage.files import make_private_folder
 
     if folder is None:
         for record in reading.records:

@@ -16,8 +16,8 @@ from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.custodian.daemon import ServiceInstance
-    from p2pledger.node.home.home import Home
-    from p2pledger.vault.replicas import Replicas
+    from p2pledger.home.home import Home
+    from p2pledger.records.objects.replicas import Replicas
 
 SAMPLE = 100
 """The number of objects checked per audit. A replica holder that has lost one object in fifty is caught in 87% of such
@@ -68,7 +68,7 @@ def serve(connection: Connection, instance: str, listen: str | None, ops_listen:
 def _instance(home: "Home", name: str, listen: str | None, ops_listen: str | None) -> "ServiceInstance":
     """Return the service that the options of `vault serve` describe. Raises InvalidInput or ConfigError."""
     from p2pledger.custodian.daemon import ServiceInstance
-    from p2pledger.node.config import Address
+    from p2pledger.home.config import Address
 
     if not re.fullmatch("[a-z0-9-]{0,32}", name):
         raise InvalidInput(f"--instance {name!r} is not a name of up to 32 lower-case letters, digits and hyphens")
@@ -88,9 +88,9 @@ def _instance(home: "Home", name: str, listen: str | None, ops_listen: str | Non
 @with_connection
 def put(connection: Connection, files: tuple[Path, ...]) -> None:
     """Put encrypted objects or key capsules from a backup into the vault and its replicas."""
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
     from p2pledger.primitives.crypto import sha256
-    from p2pledger.vault.objects import OBJECT_BYTES_MAX
+    from p2pledger.records.objects.objects import OBJECT_BYTES_MAX
 
     replicas = _replicas(connection)
     names = {}
@@ -113,7 +113,7 @@ def put(connection: Connection, files: tuple[Path, ...]) -> None:
 @with_connection
 def get(connection: Connection, name: bytes, target: Path) -> None:
     """Fetch the encrypted object or manifest NAME from this vault or a replica, and check it."""
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
 
     data = _run(_replicas(connection).get, name)
     write_new(target, data, 0o600)
@@ -178,7 +178,7 @@ def audit(connection: Connection, sample: int) -> None:
     Example:
       p2pledger vault audit --sample 200
     """
-    from p2pledger.custodian.repair_run import run_audit
+    from p2pledger.custodian.backup.repair_run import run_audit
 
     findings, unlisted = run_audit(connection, home_vault(connection, connection.home()), sample)
     rows = [
@@ -213,7 +213,7 @@ def repair(connection: Connection, restore: bool) -> None:
 
     The command first checks each batch on the chain, so erased records stay erased.
     """
-    from p2pledger.custodian.repair_run import run_repair
+    from p2pledger.custodian.backup.repair_run import run_repair
 
     done = run_repair(connection, progress_lines(INDEXING), restore=restore)
     mended = done.mended

@@ -10,9 +10,9 @@ from p2pledger.cli.common.values import Hex
 from p2pledger.client.time_display import moment
 
 if TYPE_CHECKING:
-    from p2pledger.custodian.operator_files import OperatorFiles
     from p2pledger.custodian.service.database import Tables
-    from p2pledger.node.home.home import Home
+    from p2pledger.custodian.two_machines.operator_files import OperatorFiles
+    from p2pledger.home.home import Home
 
 
 @click.command("add-machine")
@@ -38,9 +38,9 @@ def add_machine(session: CommandContext, target: Path, nodes: tuple[str, ...]) -
     """
     from p2pledger.client.epochs import Epochs
     from p2pledger.custodian.service.database import custodian_of, open_tables
-    from p2pledger.custodian.service_folder import make_service_folder
-    from p2pledger.node.config import Address
-    from p2pledger.store.errors import StoreUnavailable
+    from p2pledger.custodian.two_machines.service_folder import make_service_folder
+    from p2pledger.home.config import Address
+    from p2pledger.service.database.errors import StoreUnavailable
 
     home = session.load_home()
     made = make_service_folder(home, target, [Address.parse(one) for one in nodes])
@@ -58,9 +58,9 @@ def add_machine(session: CommandContext, target: Path, nodes: tuple[str, ...]) -
 
 def _prepare_database(home: "Home", tables: "Tables") -> None:
     """Store what the new machine must find, in case no service has run in this home."""
-    from p2pledger.custodian.machines import require_same_records
     from p2pledger.custodian.old_files import import_old_files
-    from p2pledger.custodian.upkeep import file_groups
+    from p2pledger.custodian.two_machines.machines import require_same_records
+    from p2pledger.custodian.two_machines.upkeep import file_groups
 
     require_same_records(home, tables)
     import_old_files(home, tables)
@@ -82,7 +82,7 @@ def edited_files(session: CommandContext, update: bool) -> None:
       p2pledger vault files --update
     """
     from p2pledger.custodian.service.database import custodian_of, open_tables
-    from p2pledger.custodian.upkeep import file_groups
+    from p2pledger.custodian.two_machines.upkeep import file_groups
 
     home = session.load_home()
     groups = file_groups(home, open_tables(home, custodian_of(home)))
@@ -114,8 +114,8 @@ def machines(session: CommandContext, gone: bytes | None) -> None:
     Example:
       p2pledger vault machines
     """
-    from p2pledger.custodian.machines import forget, machine_id, machines_of
     from p2pledger.custodian.service.database import custodian_of, open_tables
+    from p2pledger.custodian.two_machines.machines import forget, machine_id, machines_of
 
     home = session.load_home()
     tables = open_tables(home, custodian_of(home))

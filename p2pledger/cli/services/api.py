@@ -13,7 +13,7 @@ from p2pledger.extras import how_to_install
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.api.tokens import ApiToken, Permission
+    from p2pledger.sdk.server.tokens import ApiToken, Permission
 
 _LIBRARIES = ("anycorn", "starlette", "httptools")
 _FOLDER = click.option(
@@ -86,9 +86,9 @@ def serve(
         raise ConfigError(f"the HTTP API needs {', '.join(missing)}: {how_to_install('gateway')}")
     import trio
 
-    from p2pledger.api.server import ApiSettings, serve_api
-    from p2pledger.api.tokens import TokenFile
-    from p2pledger.node.config import Address
+    from p2pledger.home.config import Address
+    from p2pledger.sdk.server.server import ApiSettings, serve_api
+    from p2pledger.sdk.server.tokens import TokenFile
     from p2pledger.sdk.target import Target
     from p2pledger.service.runner import prepare_process
 
@@ -134,8 +134,8 @@ def create(
     Example:
       p2pledger api token create bed-board --contract beds --read --call
     """
-    from p2pledger.api.tokens import ALL_CONTRACTS, TokenFile
     from p2pledger.cli.common.clock import machine_ms
+    from p2pledger.sdk.server.tokens import ALL_CONTRACTS, TokenFile
 
     if all_contracts == bool(contracts):
         raise InvalidInput("use either --contract or --all-contracts")
@@ -153,7 +153,7 @@ def create(
 @with_session
 def list_tokens(session: CommandContext, folder: Path | None) -> None:
     """List the tokens and what they may do."""
-    from p2pledger.api.tokens import TokenFile
+    from p2pledger.sdk.server.tokens import TokenFile
 
     rows = [*map(_row, TokenFile(_folder(session, folder)).all())]
     session.show_all(rows, ["application", "id", "contracts", "may", "created"])
@@ -171,7 +171,7 @@ def revoke(session: CommandContext, application: str, token_id: str | None, fold
     Example:
       p2pledger api token revoke bed-board
     """
-    from p2pledger.api.tokens import TokenFile
+    from p2pledger.sdk.server.tokens import TokenFile
 
     for one in TokenFile(_folder(session, folder)).revoke(application, token_id):
         say(f"token {one.id} of {one.application} is revoked")

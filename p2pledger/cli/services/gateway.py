@@ -72,7 +72,7 @@ def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[
     """
     from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
     from p2pledger.gateway import folder as folders
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
 
     if (authorise or settings) and find_spec("tomlkit") is None:
         raise ConfigError(f"--authorise and --set need tomlkit: {how_to_install('gateway')}")
@@ -233,8 +233,8 @@ def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> No
 
     from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
     from p2pledger.gateway.serve import run_patient_gateway
-    from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.sdk.lookups import member_of, vault_address
+    from p2pledger.service.logs import configure_logs
 
     if connection.wallet_file is None or not vaults:
         raise InvalidInput(
@@ -276,7 +276,7 @@ def try_(once: bool, vault: bool) -> None:
     import trio
 
     from p2pledger.demo.gateway import try_out
-    from p2pledger.node.monitoring.logs import configure_logs
+    from p2pledger.service.logs import configure_logs
 
     configure_logs("error", "console")
     trio.run(lambda: try_out(click.echo, once=once, vault=vault), restrict_keyboard_interrupt_to_checkpoints=True)
@@ -290,7 +290,7 @@ def own_token(path: Path) -> str:
     """
     import secrets
 
-    from p2pledger.storage.files import create_private, read_private
+    from p2pledger.home.files import create_private, read_private
 
     if not path.exists():
         create_private(path, f"{_HEADER}{secrets.token_urlsafe(32)}\n".encode())

@@ -16,18 +16,18 @@ from p2pledger.cli.services.gateway_probe import probe_and_show
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.label_findings import damaged_tables
 from p2pledger.custodian.service.database import custodian_of, open_tables
-from p2pledger.custodian.service.staff_file import StaffFiles
-from p2pledger.custodian.service.staff_report import report_on
-from p2pledger.custodian.service.staff_scim import SEVERAL_ROLES
+from p2pledger.custodian.staff.list_file import StaffFiles
+from p2pledger.custodian.staff.list_report import report_on
+from p2pledger.custodian.staff.list_scim import SEVERAL_ROLES
 from p2pledger.gateway.code_sample import code_report
 from p2pledger.gateway.health import STAFF_CHECK, check_gateway, may_miss_merges, staff_report
 from p2pledger.gateway.store import gateway_stores
 from p2pledger.gateway.wiring import GatewaySetup
+from p2pledger.home.home import Home
 from p2pledger.hospital.derived import own_gateway
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.store.checks import examine
-from p2pledger.vault.staff_wire import StaffReport, StaffValue
+from p2pledger.records.wire.staff_wire import StaffReport, StaffValue
+from p2pledger.service.database.checks import examine
 
 
 def check_and_show(session: CommandContext, setup: GatewaySetup | None, staff: Path | None) -> bool:

@@ -6,7 +6,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.gateway.config import FILE, OverlaySection
 from p2pledger.gateway.upstream_probe import ProbeReport, probe
 from p2pledger.gateway.wiring import GatewaySetup
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 _PROBE_S = 180.0
 

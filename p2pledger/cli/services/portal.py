@@ -93,7 +93,7 @@ def serve(
     require_portal()
 
     from p2pledger.hospital.portal_process import PortalProcess, portal_settings
-    from p2pledger.http.outgoing import load_outgoing, read_outgoing
+    from p2pledger.service.http.outgoing import load_outgoing, read_outgoing
 
     connector, options, folder = portal_settings(connection, folder)
     outgoing = read_outgoing(outgoing_file) if outgoing_file else load_outgoing(options.outgoing, folder)
@@ -142,7 +142,7 @@ def copy(connection: Connection, pid: bytes, target: Path) -> None:
 
     The patient opens the file in the portal, under "My records".
     """
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
     from p2pledger.portal.record_copies import sealed_copy
 
     write_new(target, sealed_copy(vault_of(connection, connection.organisation()), pid), 0o600)
@@ -160,7 +160,7 @@ def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
     The file is not encrypted. The portal shows the reason only if it matches the commitment on the chain. The command
     needs the ticket of the access, which 'record get' deletes unless you pass --keep.
     """
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
     from p2pledger.portal.reasons import reason_file
     from p2pledger.records.tickets import Tickets
 
@@ -178,7 +178,7 @@ def sign(connection: Connection, table: Path, target: Path) -> None:
     TABLE is a CSV file with the columns 'id' and 'name'. Give the signed file to every member that runs a portal.
     Anyone who knows an id can then look up its name there.
     """
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
     from p2pledger.portal.names import FILE_BYTES_MAX, people_in, sign_names
     from p2pledger.primitives.text import text_of
 
@@ -189,7 +189,7 @@ def sign(connection: Connection, table: Path, target: Path) -> None:
 
 
 def _read(path: Path) -> bytes:
-    from p2pledger.node.home.home import read_bounded
+    from p2pledger.home.files import read_bounded
     from p2pledger.portal.names import FILE_BYTES_MAX
 
     try:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from msgspec import Struct
 
     from p2pledger.custodian.node_client import OwnNode
-    from p2pledger.node.home.home import Home
+    from p2pledger.home.home import Home
     from p2pledger.service.register import Listing
     from p2pledger.service.runner import Serve
 
@@ -57,7 +57,7 @@ def run_alone(home: "Home", listing: "Listing", serve: "Serve") -> None:
     """Run one of a home's services in this process, and list it for `doctor`."""
     import trio
 
-    from p2pledger.node.config import Address
+    from p2pledger.home.config import Address
     from p2pledger.service.register import with_listing
     from p2pledger.service.runner import OpsPort, Runner, prepare_process
 

@@ -32,7 +32,7 @@ def token(connection: Connection, keep_previous: bool) -> None:
     Example:
       p2pledger provisioning token
     """
-    from p2pledger.custodian.service.staff_pushed import issue_token
+    from p2pledger.custodian.staff.pushed import issue_token
 
     connection.session.show({"token": issue_token(_tables(connection), kept=int(keep_previous))})
 
@@ -60,7 +60,7 @@ def serve(connection: Connection, ops_listen: str, **flags: object) -> None:
     require_scim_libraries()
     from msgspec.structs import replace
 
-    from p2pledger.scim.server import require_token, scim_port, serve_scim
+    from p2pledger.custodian.scim.server import require_token, scim_port, serve_scim
     from p2pledger.service.register import Listing
 
     home = connection.home()
@@ -87,7 +87,7 @@ def reset(connection: Connection) -> None:
     Example:
       p2pledger provisioning reset --yes
     """
-    from p2pledger.custodian.service.staff_pushed import PushedStore
+    from p2pledger.custodian.staff.pushed import PushedStore
 
     PushedStore().clear(_tables(connection))
     say("all pushed users and groups, and the token, are forgotten")

@@ -111,7 +111,7 @@ def key(connection: Connection) -> None:
 
     Your own vault service knows it. Other hospitals add it to the keys under [partners] in their config.toml.
     """
-    from p2pledger.custodian.console_key import console_key
+    from p2pledger.custodian.staff.console_key import console_key
 
     connection.session.show({"key": console_key(connection.organisation().custodian).public})
 
@@ -122,7 +122,7 @@ def key(connection: Connection) -> None:
 def names(connection: Connection, target: Path) -> None:
     """Sign the names of all staff with an approved device, so that patients can see who read their records."""
     from p2pledger.custodian.service.database import open_tables
-    from p2pledger.node.home.home import write_new
+    from p2pledger.home.files import write_new
     from p2pledger.portal.names import sign_names
     from p2pledger.portal.staff.devices import all_devices
 

@@ -15,9 +15,9 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.hospital.store_owners import StoreOwner
-    from p2pledger.store.admin import Progress
-    from p2pledger.store.checks import StoreReport
-    from p2pledger.store.move import Moved
+    from p2pledger.service.database.admin import Progress
+    from p2pledger.service.database.checks import StoreReport
+    from p2pledger.service.database.move import Moved
 
 _GATEWAY = click.option(
     "--gateway",
@@ -45,7 +45,7 @@ def roles(prefix: str) -> None:
     Example:
       p2pledger store roles --prefix city
     """
-    from p2pledger.store.roles import OWNERS, roles_sql
+    from p2pledger.service.database.roles import OWNERS, roles_sql
 
     if not re.fullmatch("[a-z][a-z0-9_]{0,52}", prefix) or re.match("pg(_|$)", prefix):
         raise InvalidInput(
@@ -72,7 +72,7 @@ def upgrade(session: CommandContext, gateway_folder: Path | None) -> None:
       p2pledger store upgrade --home /var/lib/p2pledger
       p2pledger store upgrade --gateway /var/lib/p2pledger-gateway
     """
-    from p2pledger.store import admin
+    from p2pledger.service.database import admin
 
     stores, rows = _owner(session, gateway_folder).stores, []
     for location in [stores.main] if stores.server else stores.checked().embedded():
@@ -100,7 +100,7 @@ def move(session: CommandContext, gateway_folder: Path | None, back: bool) -> No
       p2pledger store move --gateway /var/lib/p2pledger-gateway --back
     """
     from p2pledger.hospital.store_move import move_stores
-    from p2pledger.node.monitoring.logs import configure_logs
+    from p2pledger.service.logs import configure_logs
 
     configure_logs("info", "console", sys.stderr)  # The import of old files logs its progress.
     _show_moved(session, move_stores(_owners(session, gateway_folder), _progress, say, back=back))
@@ -120,7 +120,7 @@ def join(session: CommandContext, gateway_folder: Path | None, yes: bool) -> Non
     Example:
       p2pledger store join --home /var/lib/p2pledger
     """
-    from p2pledger.store.move import join_server
+    from p2pledger.service.database.move import join_server
 
     def confirm(loss: str) -> None:
         if yes:
@@ -148,7 +148,7 @@ def status(session: CommandContext, gateway_folder: Path | None) -> None:
     Example:
       p2pledger store status --home /var/lib/p2pledger
     """
-    from p2pledger.store.checks import examine
+    from p2pledger.service.database.checks import examine
 
     reports = [examine(owner.stores) for owner in _owners(session, gateway_folder)]
     if session.form != "table":
@@ -176,7 +176,7 @@ def accept_restore(session: CommandContext, gateway_folder: Path | None) -> None
     Example:
       p2pledger store accept-restore --gateway /var/lib/p2pledger-gateway
     """
-    from p2pledger.store import admin
+    from p2pledger.service.database import admin
 
     if gateway_folder is None:
         raise InvalidInput("give --gateway FOLDER. After a restore of a home's database, run 'p2pledger member losses'")

@@ -17,8 +17,8 @@ from p2pledger.custodian.adt.patients import (
     read_patient,
     unknown_record_numbers,
 )
-from p2pledger.custodian.service.patient_details import PatientRecord
-from p2pledger.node.config import AdtSection
+from p2pledger.custodian.patients.details import PatientRecord
+from p2pledger.home.config import AdtSection
 
 PATIENTS_MAX = 100
 """The most PID and MRG segments in one message. A merge usually has one of each."""

@@ -10,7 +10,7 @@ import trio
 
 from p2pledger.custodian.adt.mllp import PROBE, Frame, FrameReader, framed
 from p2pledger.custodian.adt.settings import load_guards
-from p2pledger.node.config import Address, AdtSection
+from p2pledger.home.config import Address, AdtSection
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.service.certificates import RenewableTls
 

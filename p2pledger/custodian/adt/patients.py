@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from datetime import date, timedelta
 
 from p2pledger.custodian.adt.message import Condition, Message, MessageRefused, Value
-from p2pledger.custodian.service.patient_details import Demographics, PatientRecord, is_placeholder
-from p2pledger.custodian.service.patient_index import Identifier
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
-from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX
+from p2pledger.custodian.patients.details import Demographics, PatientRecord, is_placeholder
+from p2pledger.custodian.patients.index import Identifier
+from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX
+from p2pledger.records.wire.enrolment_wire import IDENTIFIERS_MAX
 
 _RECORD_NUMBERS = ("", "MR", "MRN", "PI", "PT")
 """The identifier types that name a patient, unlike the account and visit numbers that the same authority assigns."""

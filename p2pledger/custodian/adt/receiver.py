@@ -17,16 +17,16 @@ from p2pledger.custodian.adt.message import Condition, Message, MessageRefused, 
 from p2pledger.custodian.adt.mllp import Frame
 from p2pledger.custodian.adt.patients import Death
 from p2pledger.custodian.adt.refusals import RefusedMessage, note_refusal
-from p2pledger.custodian.service.admissions import Admissions
+from p2pledger.custodian.patients.admissions import Admissions
+from p2pledger.custodian.patients.enrolment import PatientRegistry
+from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld
+from p2pledger.custodian.patients.merges import TooManyMerged
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.enrolment import PatientRegistry
-from p2pledger.custodian.service.enrolment_hold import EnrolmentHeld
-from p2pledger.custodian.service.patient_merges import TooManyMerged
-from p2pledger.node.config import AdtSection
+from p2pledger.home.config import AdtSection
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, StoreError
-from p2pledger.store.errors import StoreUnreachable
+from p2pledger.service.database.errors import StoreUnreachable
 
 APPLIED = "applied ADT messages"
 """The table with the fingerprints of applied messages. Those of merges, separations and deaths are kept for ever."""

@@ -5,10 +5,10 @@ from functools import partial
 from p2pledger.custodian.adt.listener import Listener
 from p2pledger.custodian.adt.patients import record_systems
 from p2pledger.custodian.adt.receiver import Receiver
+from p2pledger.custodian.naming.naming import check_at_start, require_adt_systems
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.people.naming import check_at_start, require_adt_systems
+from p2pledger.custodian.patients.enrolment import PatientRegistry
 from p2pledger.custodian.service.database import custodian_of, open_tables
-from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.service.runner import Service
 
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from p2pledger.custodian.adt.charsets import CHARSETS
-from p2pledger.node.config import Address, AdtSection
+from p2pledger.home.config import Address, AdtSection
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
+from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,9 +16,9 @@ from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor,
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, Bytes32, Signature
-from p2pledger.store.keys import ROW_BYTES_MAX
-from p2pledger.store.rows import Rows
-from p2pledger.store.store import Store
+from p2pledger.service.database.keys import ROW_BYTES_MAX
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
 
 ENTRIES, SEQUENCES = "emergency openings", "emergency sequences"
 _LOST = "lost emergency openings"

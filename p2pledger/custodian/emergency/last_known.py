@@ -10,21 +10,21 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.patients.reviews import ReviewRows
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_reviews import ReviewRows
 from p2pledger.health import parameters
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.queries import custodian_of
-from p2pledger.judge.chain_judge import consents_in, decide_by_rule
-from p2pledger.judge.copy_file import CopiedState, CopyFile
-from p2pledger.judge.patient_judge import hospital_rule
-from p2pledger.judge.readers import reader_with_key
 from p2pledger.primitives.errors import Code, Rejected, StoreError
+from p2pledger.records.judge.chain_judge import consents_in, decide_by_rule
+from p2pledger.records.judge.copy_file import CopiedState, CopyFile
+from p2pledger.records.judge.patient_judge import hospital_rule
+from p2pledger.records.judge.readers import reader_with_key
 from p2pledger.records.request_search import RequestTerms, RequestVariant, unsigned_request
 from p2pledger.records.staff_access import unknown_record
+from p2pledger.service.database.keys import StoreKeys
 from p2pledger.state.view import StateView
-from p2pledger.store.keys import StoreKeys
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import PersonKeys
 

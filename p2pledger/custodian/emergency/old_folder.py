@@ -11,12 +11,12 @@ from pathlib import Path
 
 from p2pledger.custodian.emergency.journal import ORGANISATION, Journal
 from p2pledger.custodian.file_import import import_files, read_old, remove_files
+from p2pledger.home.files import make_folder, put_private, sync_folder
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.emergency import read_capsule
-from p2pledger.storage.files import make_folder, put_private, sync_folder
-from p2pledger.store.rows import Rows
-from p2pledger.store.store import Store
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
 
 CAPSULES = "emergency summaries"
 _CONFLICTS = "conflicting-openings"

@@ -17,11 +17,11 @@ import trio
 from p2pledger.client.fresh import fresh_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
+from p2pledger.custodian.access_log.spool import is_written_soon
 from p2pledger.custodian.emergency.journal import ORGANISATION, Entry, Journal, Progress
 from p2pledger.custodian.emergency.old_folder import CAPSULES, conflicts_in, import_folder, keep_conflicts
-from p2pledger.custodian.machines import machine_id
 from p2pledger.custodian.service.database import Tables, tables_beside
-from p2pledger.custodian.service.spool import is_written_soon
+from p2pledger.custodian.two_machines.machines import machine_id
 from p2pledger.health import state_keys
 from p2pledger.health.access.emergency import (
     ANCHOR_WITHIN_MS,

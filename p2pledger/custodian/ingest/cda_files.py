@@ -2,9 +2,9 @@
 
 from typing import Any, BinaryIO
 
-from p2pledger.fhir.cda import Identifier, read_cda
-from p2pledger.fhir.file_contents import Findings, with_findings
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.cda import Identifier, read_cda
+from p2pledger.health.fhir.file_contents import Findings, with_findings
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected

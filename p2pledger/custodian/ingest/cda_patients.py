@@ -5,9 +5,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
-from p2pledger.fhir.file_contents import patients_in
-from p2pledger.fhir.patient_identity import PatientIdentity
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.file_contents import patients_in
+from p2pledger.health.fhir.patient_identity import PatientIdentity
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import last_versions

@@ -17,10 +17,10 @@ from cachetools import LRUCache
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult, RecordFacts, spread
 from p2pledger.custodian.ingest.spool import LazySequence
-from p2pledger.fhir.file_contents import examine, with_findings
-from p2pledger.fhir.inheritance import LabelGraph, Step, steps_from_target
-from p2pledger.fhir.sensitivity import Label, by_reason, coding_of, covers, plain, restricted
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.file_contents import examine, with_findings
+from p2pledger.health.fhir.inheritance import LabelGraph, Step, steps_from_target
+from p2pledger.health.fhir.sensitivity import Label, by_reason, coding_of, covers, plain, restricted
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry, encounter_name

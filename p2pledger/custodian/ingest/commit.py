@@ -21,8 +21,8 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Progress, Vault, names_of, silent
-from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
 

@@ -16,12 +16,12 @@ from p2pledger.custodian.ingest.reingest import ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
 from p2pledger.custodian.ingest.spool import LazySequence
-from p2pledger.custodian.service.chart_wholes import ChartWholes, Wholes
-from p2pledger.fhir.correction_tags import AUTHOR, SYSTEM, VISIT
-from p2pledger.fhir.editing import editable, parsed, with_links
-from p2pledger.fhir.kept_protection import Restricted, keep_restrictions
-from p2pledger.fhir.origins import UNKNOWN, OriginResolver
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.custodian.reads.chart_wholes import ChartWholes, Wholes
+from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT
+from p2pledger.health.fhir.editing import editable, parsed, with_links
+from p2pledger.health.fhir.kept_protection import Restricted, keep_restrictions
+from p2pledger.health.fhir.origins import UNKNOWN, OriginResolver
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import AUTHORS_MAX, FHIR_JSON
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import ManifestEntry, encounter_name

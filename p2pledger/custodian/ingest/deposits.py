@@ -22,11 +22,11 @@ from p2pledger.health import state_keys
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposits import DepositTable, indices_of
 from p2pledger.health.key_release.policy import RecordOpening
-from p2pledger.health_wire.api import Deposit, DepositReply
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH
+from p2pledger.health.wire.api import Deposit, DepositReply
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Unavailable
 from p2pledger.records.openings import portions, secret_of
 from p2pledger.records.vault import Vault
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 
 _FAULTS = (Unavailable, PeerFault, ProofError, InvalidInput, trio.TooSlowError)
 WAIT_S = 60.0

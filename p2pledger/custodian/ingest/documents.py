@@ -18,15 +18,15 @@ from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.reingest import ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext, PreparedBatch, batch_id_of, judge, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
-from p2pledger.fhir.origins import OriginResolver
-from p2pledger.fhir.sensitivity import LABELS, coding_of
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.origins import OriginResolver
+from p2pledger.health.fhir.sensitivity import LABELS, coding_of
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import MEDIA_TYPES
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Vault
-from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
 

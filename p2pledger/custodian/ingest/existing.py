@@ -10,9 +10,9 @@ from functools import partial
 from itertools import chain
 from typing import TypeVar
 
-from p2pledger.fhir.inheritance import EarlierRecord, identifiers_of
-from p2pledger.fhir.origins import UNKNOWN
-from p2pledger.fhir.sensitivity import plain
+from p2pledger.health.fhir.inheritance import EarlierRecord, identifiers_of
+from p2pledger.health.fhir.origins import UNKNOWN
+from p2pledger.health.fhir.sensitivity import plain
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry

@@ -1,6 +1,6 @@
 """Notice FHIR records that may be about somebody other than the patient of the chart."""
 
-from p2pledger.fhir.identity import is_another
+from p2pledger.health.fhir.identity import is_another
 from p2pledger.records.vault import Vault
 
 

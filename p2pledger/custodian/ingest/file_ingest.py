@@ -24,8 +24,8 @@ from p2pledger.custodian.ingest.pipeline import IngestRun
 from p2pledger.custodian.ingest.seal import PreparedBatch
 from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.custodian.service.database import open_locks
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import UNKNOWN
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import UNKNOWN
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.vault import Progress, Vault
 from p2pledger.sdk.connector import Connector

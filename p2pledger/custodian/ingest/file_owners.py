@@ -4,10 +4,10 @@ from collections import defaultdict
 from collections.abc import Sequence
 from functools import cached_property
 
-from p2pledger.fhir.attachments import REPORTS, WITH_FILES, FileLinks, file_addresses, file_id
-from p2pledger.fhir.identity import name_of, source_of
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import attached_to
+from p2pledger.health.fhir.attachments import REPORTS, WITH_FILES, FileLinks, file_addresses, file_id
+from p2pledger.health.fhir.identity import name_of, source_of
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import attached_to
 
 
 class FileOwners:

@@ -22,8 +22,8 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.manifest import Manifest
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Vault
-from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
 CHART_LOCK = "ingest"

@@ -1,16 +1,18 @@
-"""Load the labelling policy from the copies of the label files that all machines share (`operator_files.py`)."""
+"""Load the labelling policy from the copies of the label files that all machines share
+(`custodian/two_machines/operator_files.py`).
+"""
 
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
 from p2pledger.custodian.ingest.labelling import PROGRAM_FILE, LabellingPolicy, label_names, label_path
-from p2pledger.custodian.operator_files import FileGroup, OperatorFiles, read_file
 from p2pledger.custodian.service.database import custodian_of, open_tables
-from p2pledger.fhir.code_tables import UNCLASSIFIED
-from p2pledger.node.home.home import Home
+from p2pledger.custodian.two_machines.operator_files import FileGroup, OperatorFiles, read_file
+from p2pledger.health.fhir.code_tables import UNCLASSIFIED
+from p2pledger.home.home import Home
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
 
 
 class LabelFiles:

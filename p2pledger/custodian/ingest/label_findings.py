@@ -6,10 +6,10 @@ from pathlib import Path
 from p2pledger.custodian.ingest.label_settings import SETTINGS
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.unclassified import CodeSurvey, printable
-from p2pledger.fhir.code_systems import TAG
-from p2pledger.fhir.code_tables import UNCLASSIFIED, tag_labels
-from p2pledger.fhir.sensitivity import is_understood
-from p2pledger.store.checks import StoreFinding
+from p2pledger.health.fhir.code_systems import TAG
+from p2pledger.health.fhir.code_tables import UNCLASSIFIED, tag_labels
+from p2pledger.health.fhir.sensitivity import is_understood
+from p2pledger.service.database.checks import StoreFinding
 
 _SHOWN_MAX = 10
 

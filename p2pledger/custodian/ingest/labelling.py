@@ -28,8 +28,8 @@ from pathlib import Path
 
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, SETTINGS, LabelSettings
-from p2pledger.fhir.attachments import FileLinks
-from p2pledger.fhir.code_tables import (
+from p2pledger.health.fhir.attachments import FileLinks
+from p2pledger.health.fhir.code_tables import (
     UNCLASSIFIED,
     CodeTable,
     Labels,
@@ -37,10 +37,10 @@ from p2pledger.fhir.code_tables import (
     labels_in,
     tag_labels,
 )
-from p2pledger.fhir.default_codes import DEFAULT_CODES
-from p2pledger.fhir.file_contents import findings_in
-from p2pledger.fhir.identity import source_of
-from p2pledger.fhir.inheritance import (
+from p2pledger.health.fhir.default_codes import DEFAULT_CODES
+from p2pledger.health.fhir.file_contents import findings_in
+from p2pledger.health.fhir.identity import source_of
+from p2pledger.health.fhir.inheritance import (
     EarlierRecord,
     RecordLinks,
     inherited,
@@ -48,10 +48,10 @@ from p2pledger.fhir.inheritance import (
     without_coded_diagnoses,
     without_diagnoses,
 )
-from p2pledger.fhir.own_tables import read_table, read_value_set, table_name
-from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.table_files import TableFile
+from p2pledger.health.fhir.own_tables import read_table, read_value_set, table_name
+from p2pledger.health.fhir.sensitivity import Label, by_reason, marks, restricted
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.table_files import TableFile
 from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput

@@ -19,14 +19,14 @@ from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_op
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.primitives.errors import Code, Refused, Rejected
 from p2pledger.records.manifest import Manifest
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Progress, Vault, silent
-from p2pledger.store.locks import Locks
-from p2pledger.vault.replicas import Replicas
+from p2pledger.service.database.locks import Locks
 from p2pledger.wallet.keyring import Patient
 
 

@@ -18,9 +18,9 @@ from typing import Any
 
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
-from p2pledger.fhir.identity import are_several, is_server_id, may_be_same_source, more_informative, source_of
-from p2pledger.fhir.sensitivity import covers
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.identity import are_several, is_server_id, may_be_same_source, more_informative, source_of
+from p2pledger.health.fhir.sensitivity import covers
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, commit
 from p2pledger.health.records.versions import RecordSupersede, Revision
 from p2pledger.primitives import limits

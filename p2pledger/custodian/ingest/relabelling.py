@@ -11,7 +11,7 @@ from pathlib import Path
 
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.sensitivity import by_reason, covers, plain, restricted
+from p2pledger.health.fhir.sensitivity import by_reason, covers, plain, restricted
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry

@@ -10,9 +10,9 @@ from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.stay_copies import StayCopies
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Progress, Vault
-from p2pledger.store.locks import Locks
-from p2pledger.vault.replicas import Replicas
+from p2pledger.service.database.locks import Locks
 from p2pledger.wallet.keyring import Patient
 
 Judge = Callable[[bytes], Iterable[Relabelled]]

@@ -20,6 +20,7 @@ from p2pledger.custodian.ingest.seal import (
     mark_lasting,
 )
 from p2pledger.health.records.commitments import SALT_BYTES, RecordRef, commit
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.manifest import (
@@ -40,7 +41,6 @@ from p2pledger.records.multi_month import last_month, lasting_mark
 from p2pledger.records.openings import secret_of
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import last_versions
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 from p2pledger.wallet.keyring import Patient
 
 

@@ -19,21 +19,32 @@ from p2pledger.client.plurals import counted
 from p2pledger.custodian.ingest.file_owners import FileOwners
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, LeftOutCount, OnLeftOut
-from p2pledger.fhir.bundle_links import LinkTarget
-from p2pledger.fhir.clinical_dates import clinical_date, months_of
-from p2pledger.fhir.compartments import class_of
-from p2pledger.fhir.identity import BY_BYTES, is_server_id, name_of, source_of
-from p2pledger.fhir.inheritance import EarlierRecord
-from p2pledger.fhir.origins import OriginResolver
-from p2pledger.fhir.paging import missing_pages
-from p2pledger.fhir.resources import organisation_references
-from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, bundle_resources, read_whole
-from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, subjects_inside
 from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.fhir.bundle_links import LinkTarget
+from p2pledger.health.fhir.clinical_dates import clinical_date, months_of
+from p2pledger.health.fhir.compartments import class_of
+from p2pledger.health.fhir.identity import BY_BYTES, is_server_id, name_of, source_of
+from p2pledger.health.fhir.inheritance import EarlierRecord
+from p2pledger.health.fhir.origins import OriginResolver
+from p2pledger.health.fhir.paging import missing_pages
+from p2pledger.health.fhir.resources import organisation_references
+from p2pledger.health.fhir.spans import (
+    BundleEnd,
+    ExtractedResource,
+    FileItem,
+    LeftOut,
+    Resource,
+    bundle_resources,
+    read_whole,
+)
+from p2pledger.health.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, subjects_inside
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
 from p2pledger.health.records.commitments import AUTHORS_MAX, FHIR_JSON, SALT_BYTES, RecordRef, commit
+from p2pledger.health.threshold.key_release import KeyRelease
+from p2pledger.health.threshold.long_term import LongTerm, ThresholdKey
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH
 from p2pledger.health.vocabulary import Months
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
@@ -58,9 +69,6 @@ from p2pledger.records.manifest import (
 )
 from p2pledger.records.multi_month import excluded_from, marks
 from p2pledger.records.vault import Progress, silent
-from p2pledger.threshold.key_release import KeyRelease
-from p2pledger.threshold.long_term import LongTerm, ThresholdKey
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 from p2pledger.wallet.keyring import Custodian, Patient
 
 _BUNDLE_SCHEMA, _NDJSON_SCHEMA, _OTHER_SCHEMA = 1, 2, 255

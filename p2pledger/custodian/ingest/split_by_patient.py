@@ -19,17 +19,17 @@ from typing import Any, BinaryIO, TypeAlias
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE, cda_record
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.spool import LazySequence, Spool
-from p2pledger.fhir.attachments import FileLinks, file_addresses, file_id
-from p2pledger.fhir.cda import names_cda_root
-from p2pledger.fhir.clinical_dates import months_of
-from p2pledger.fhir.file_contents import patients_in
-from p2pledger.fhir.identity import is_server, source_of
-from p2pledger.fhir.origins import OriginResolver
-from p2pledger.fhir.paging import missing_pages
-from p2pledger.fhir.resources import server_of
-from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, read
-from p2pledger.fhir.subjects import SEVERAL, PatientResolver, Subjects, attached_to, subjects_inside
-from p2pledger.fhir.xml_text import looks_like_xml
+from p2pledger.health.fhir.attachments import FileLinks, file_addresses, file_id
+from p2pledger.health.fhir.cda import names_cda_root
+from p2pledger.health.fhir.clinical_dates import months_of
+from p2pledger.health.fhir.file_contents import patients_in
+from p2pledger.health.fhir.identity import is_server, source_of
+from p2pledger.health.fhir.origins import OriginResolver
+from p2pledger.health.fhir.paging import missing_pages
+from p2pledger.health.fhir.resources import server_of
+from p2pledger.health.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, read
+from p2pledger.health.fhir.subjects import SEVERAL, PatientResolver, Subjects, attached_to, subjects_inside
+from p2pledger.health.fhir.xml_text import looks_like_xml
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.health.records.versions import Change
 from p2pledger.primitives import limits

@@ -18,17 +18,17 @@ from p2pledger.custodian.ingest.heirs import capsules_for, not_erased
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import IngestContext
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.reduced_stays import reduced
-from p2pledger.fhir.resources import local_id, objects_in
-from p2pledger.fhir.sensitivity import by_reason, covers
 from p2pledger.health import state_keys
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.reduced_stays import reduced
+from p2pledger.health.fhir.resources import local_id, objects_in
+from p2pledger.health.fhir.sensitivity import by_reason, covers
 from p2pledger.health.records.commitments import FHIR_JSON, commit
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import LABELLED_BUNDLE, Manifest, ManifestEntry
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.version_history import Lineage, last_versions
-from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
 _LABEL_SOURCES = ("location", "partOf", "episodeOfCare", "diagnosis", "reasonReference", "basedOn", "appointment")

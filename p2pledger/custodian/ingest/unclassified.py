@@ -8,24 +8,24 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
-from p2pledger.audit.csv_table import csv_line
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.ingest.unclassified_file import NAME_MAX, UnknownCode, add_rows
-from p2pledger.fhir.code_systems import NO_SYSTEM, TAG, canonical, is_clinical_system
-from p2pledger.fhir.code_tables import (
+from p2pledger.health.fhir.code_systems import NO_SYSTEM, TAG, canonical, is_clinical_system
+from p2pledger.health.fhir.code_tables import (
     UNCLASSIFIED,
     CodeTable,
     Labels,
     is_known,
     tag_labels,
 )
-from p2pledger.fhir.concepts import Concept, concepts
-from p2pledger.fhir.file_contents import findings_in
-from p2pledger.fhir.sensitivity import unknown_marks
-from p2pledger.fhir.spans import ExtractedResource, Resource
-from p2pledger.fhir.subjects import subjects_of
-from p2pledger.fhir.system_guesses import likely_system
+from p2pledger.health.fhir.concepts import Concept, concepts
+from p2pledger.health.fhir.file_contents import findings_in
+from p2pledger.health.fhir.sensitivity import unknown_marks
+from p2pledger.health.fhir.spans import ExtractedResource, Resource
+from p2pledger.health.fhir.subjects import subjects_of
+from p2pledger.health.fhir.system_guesses import likely_system
 from p2pledger.primitives.errors import InvalidInput, StoreError
+from p2pledger.records.audit.csv_table import csv_line
 
 _SHOWN_MAX = 10
 _VARIANTS_MAX = 8

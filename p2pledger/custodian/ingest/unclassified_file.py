@@ -9,12 +9,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from p2pledger.audit import csv_table
-from p2pledger.fhir.code_systems import TAG, TEXT
-from p2pledger.fhir.code_tables import UNDECIDED
-from p2pledger.fhir.own_tables import table_rows
+from p2pledger.health.fhir.code_systems import TAG, TEXT
+from p2pledger.health.fhir.code_tables import UNDECIDED
+from p2pledger.health.fhir.own_tables import table_rows
+from p2pledger.home.files import put_private, sync_folder
 from p2pledger.primitives.text import text_of
-from p2pledger.storage.files import put_private, sync_folder
+from p2pledger.records.audit import csv_table
 
 NAME_MAX = 200
 _UNDECIDED_MAX = 2_000

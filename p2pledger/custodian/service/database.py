@@ -10,21 +10,22 @@ from functools import cached_property
 from hashlib import blake2b
 from pathlib import Path
 
-from p2pledger.custodian.redo_log import RedoLog
-from p2pledger.node.home.home import Home, Layout
-from p2pledger.node.home.service_stores import service_stores
+from p2pledger.custodian.staff.redo_log import RedoLog
+from p2pledger.home.files import make_private_folder
+from p2pledger.home.home import Home
+from p2pledger.home.layout import Layout
+from p2pledger.home.store_settings import Location, Server
 from p2pledger.primitives.codec import encode
 from p2pledger.records import batch_rows
-from p2pledger.storage.files import make_private_folder
-from p2pledger.store.file_locks import FileLocks
-from p2pledger.store.keys import ROW_BYTES_MAX, StoreKeys
-from p2pledger.store.local_copy import CopyRules
-from p2pledger.store.locks import Locks
-from p2pledger.store.outages import CopiedStore
-from p2pledger.store.rows import Rows
-from p2pledger.store.settings import Location, Server
-from p2pledger.store.store import Store
-from p2pledger.vault.bucket import BucketStore
+from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.service.database.file_locks import FileLocks
+from p2pledger.service.database.keys import ROW_BYTES_MAX, StoreKeys
+from p2pledger.service.database.local_copy import CopyRules
+from p2pledger.service.database.locks import Locks
+from p2pledger.service.database.outages import CopiedStore
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.service_stores import service_stores
+from p2pledger.service.database.store import Store
 from p2pledger.wallet.keyring import Custodian
 
 __all__ = [

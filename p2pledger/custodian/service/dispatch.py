@@ -8,67 +8,68 @@ import trio
 
 from p2pledger.client.access_marks import GATEWAY
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.deciding_state import NOBODY, check_on_copy, own_consents, own_patient, own_row
+from p2pledger.custodian.access_log.details import AccessDetails
+from p2pledger.custodian.access_log.remaining_lines import remaining_page
+from p2pledger.custodian.access_log.scopes import AccessScopes
+from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.consents.explanations import ConsentExplainer
+from p2pledger.custodian.consents.pending import Proposals
+from p2pledger.custodian.consents.proxy_changes import ProxyChanges
+from p2pledger.custodian.consents.reader_notes import ReaderNotes
+from p2pledger.custodian.emergency.reasons import EmergencyReasons
+from p2pledger.custodian.emergency.summaries import Summaries
 from p2pledger.custodian.hospital_rules import answer_rules
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.seal import Handles
-from p2pledger.custodian.people.directory import PatientDirectory
-from p2pledger.custodian.people.gateway_addresses import note_gateway
-from p2pledger.custodian.people.naming import NamingChanged, check_gateway, gateway_name, require_sign_in
-from p2pledger.custodian.service.access_details import AccessDetails
-from p2pledger.custodian.service.access_scopes import AccessScopes
-from p2pledger.custodian.service.chart_discovery import ChartDiscovery
-from p2pledger.custodian.service.chart_lists import ChartLists
-from p2pledger.custodian.service.complaints import Complaints
-from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.consent_explanations import ConsentExplainer
-from p2pledger.custodian.service.coverage import CoverageQuery
+from p2pledger.custodian.naming.gateway_addresses import note_gateway
+from p2pledger.custodian.naming.naming import NamingChanged, check_gateway, gateway_name, require_sign_in
+from p2pledger.custodian.patient_rights.complaints import Complaints
+from p2pledger.custodian.patient_rights.notes import PatientNotes
+from p2pledger.custodian.patient_rights.privacy import PrivacyRequests
+from p2pledger.custodian.patient_rights.requests import RightsRequests
+from p2pledger.custodian.patients.directory import PatientDirectory
+from p2pledger.custodian.patients.enrolment import PatientRegistry
+from p2pledger.custodian.patients.index import PeopleTable
+from p2pledger.custodian.patients.link_lookups import LinkLookups, Lookup, following
+from p2pledger.custodian.patients.link_preview import preview_links
+from p2pledger.custodian.patients.shared_identities import SharedIdentities
+from p2pledger.custodian.reads.chart_discovery import ChartDiscovery
+from p2pledger.custodian.reads.chart_lists import ChartLists
+from p2pledger.custodian.reads.coverage import CoverageQuery
+from p2pledger.custodian.reads.deciding_state import NOBODY, check_on_copy, own_consents, own_patient, own_row
+from p2pledger.custodian.reads.external_readers import ReaderDirectory
+from p2pledger.custodian.reads.judge_requests import JudgeRequests
+from p2pledger.custodian.reads.proxy_requests import ProxyRequests
+from p2pledger.custodian.reads.record_filters import RecordFilters, SearchableElements
+from p2pledger.custodian.reads.record_ids import RecordIds
+from p2pledger.custodian.reads.release_judge import ReleaseJudge
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.custodian.service.emergency_summaries import Summaries
-from p2pledger.custodian.service.enrolment import PatientRegistry
-from p2pledger.custodian.service.external_readers import ReaderDirectory
-from p2pledger.custodian.service.intake import RecordIntake
-from p2pledger.custodian.service.judge_requests import JudgeRequests
-from p2pledger.custodian.service.link_lookups import LinkLookups, Lookup, following
-from p2pledger.custodian.service.link_preview import preview_links
-from p2pledger.custodian.service.numbered_records import find_numbered
-from p2pledger.custodian.service.patient_index import PeopleTable
-from p2pledger.custodian.service.patient_notes import PatientNotes
-from p2pledger.custodian.service.patient_rights import RightsRequests
-from p2pledger.custodian.service.pending_consents import Proposals
-from p2pledger.custodian.service.privacy import PrivacyRequests
-from p2pledger.custodian.service.proxy_changes import ProxyChanges
-from p2pledger.custodian.service.proxy_requests import ProxyRequests
-from p2pledger.custodian.service.reader_notes import ReaderNotes
-from p2pledger.custodian.service.record_filters import RecordFilters, SearchableElements
-from p2pledger.custodian.service.record_ids import RecordIds
-from p2pledger.custodian.service.release_judge import ReleaseJudge
-from p2pledger.custodian.service.remaining_lines import remaining_page
 from p2pledger.custodian.service.request_rules import Senders, node_request, patient_in, refusal, rule_for
-from p2pledger.custodian.service.shared_identities import SharedIdentities
-from p2pledger.custodian.service.spare_keys import SpareKeys
-from p2pledger.custodian.service.staff import Staff
-from p2pledger.custodian.service.staff_finder import StaffFinder
-from p2pledger.custodian.service.wallet_copies import WalletCopies
+from p2pledger.custodian.staff.console_key import console_key
+from p2pledger.custodian.staff.finder import StaffFinder
+from p2pledger.custodian.staff.registration import Staff
+from p2pledger.custodian.wallet_recovery.spare_keys import SpareKeys
+from p2pledger.custodian.wallet_recovery.wallet_copies import WalletCopies
+from p2pledger.custodian.writes.intake import RecordIntake
+from p2pledger.custodian.writes.numbered_records import find_numbered
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
 from p2pledger.health.consent import older_form
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.enrolment.status import decode_status
 from p2pledger.health.identity.directory import Identity
-from p2pledger.health_wire.api import ConsentsReply, GetConsents
-from p2pledger.health_wire.dry_run_api import CheckPolicies
+from p2pledger.health.wire.api import ConsentsReply, GetConsents
+from p2pledger.health.wire.dry_run_api import CheckPolicies
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.own_keys import with_keys
 from p2pledger.records.own_records import patient_with_key
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import Judge
-from p2pledger.store.settings import Location
-from p2pledger.vault.custodian_wire import (
+from p2pledger.records.wire.custodian_wire import (
     AskNode,
     CardsReply,
     ChartReply,
@@ -121,8 +122,8 @@ from p2pledger.vault.custodian_wire import (
     TakeIn,
     TakenReply,
 )
-from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps, ListRemainingLines
-from p2pledger.vault.discovery_wire import (
+from p2pledger.records.wire.details_wire import KeepDetails, ListDetails, ListGaps, ListRemainingLines
+from p2pledger.records.wire.discovery_wire import (
     BirthDate,
     ConfirmChart,
     DiscoveryRequest,
@@ -131,7 +132,7 @@ from p2pledger.vault.discovery_wire import (
     KeepEmergencyNote,
     ReadEmergencyNote,
 )
-from p2pledger.vault.effects_wire import (
+from p2pledger.records.wire.effects_wire import (
     DescribeEffects,
     EffectsRequest,
     NameEssentials,
@@ -139,7 +140,7 @@ from p2pledger.vault.effects_wire import (
     NameVisits,
     PreviewEffects,
 )
-from p2pledger.vault.enrolment_wire import (
+from p2pledger.records.wire.enrolment_wire import (
     ConsentsDescription,
     DescribeConsents,
     DescribePatient,
@@ -156,7 +157,7 @@ from p2pledger.vault.enrolment_wire import (
     PatientsReply,
     WaitingReply,
 )
-from p2pledger.vault.judge_wire import (
+from p2pledger.records.wire.judge_wire import (
     DescribeCopy,
     FindProxy,
     GetChartNames,
@@ -166,8 +167,8 @@ from p2pledger.vault.judge_wire import (
     PreviewLinks,
     ProxyFound,
 )
-from p2pledger.vault.naming_wire import AnnounceGateway, CheckNaming, NamingReply, NamingRequest
-from p2pledger.vault.portal_wire import (
+from p2pledger.records.wire.naming_wire import AnnounceGateway, CheckNaming, NamingReply, NamingRequest
+from p2pledger.records.wire.portal_wire import (
     CardCheckReply,
     CheckCard,
     ExchangeSpareKeys,
@@ -178,19 +179,24 @@ from p2pledger.vault.portal_wire import (
     SearchStaff,
     SpareKeysReply,
 )
-from p2pledger.vault.privacy_wire import (
+from p2pledger.records.wire.privacy_wire import (
     PrivacyRequest,
 )
-from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
-from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.rights_wire import RightsRequest
-from p2pledger.vault.rules_wire import RulesRequest
-from p2pledger.vault.search_wire import AskListProgress, AskOwnKeys, FilterRecords, OwnKeysReply, SearchRequest
-from p2pledger.vault.service import Caller
-from p2pledger.vault.staff_wire import StaffRequest
-from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, PatientKeyReply
-from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
-from p2pledger.vault.wire import Answer, Done, FetchRecords, RecordsReply
+from p2pledger.records.wire.proxy_wire import ProxyRequest, WitnessRequest
+from p2pledger.records.wire.rights_wire import RightsRequest
+from p2pledger.records.wire.rules_wire import RulesRequest
+from p2pledger.records.wire.search_wire import AskListProgress, AskOwnKeys, FilterRecords, OwnKeysReply, SearchRequest
+from p2pledger.records.wire.service import Caller
+from p2pledger.records.wire.staff_wire import StaffRequest
+from p2pledger.records.wire.summary_wire import (
+    FindCosigners,
+    IdentifyPatient,
+    ListPage,
+    ListPriorities,
+    PatientKeyReply,
+)
+from p2pledger.records.wire.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
+from p2pledger.records.wire.wire import Answer, Done, FetchRecords, RecordsReply
 from p2pledger.wallet.keyring import OrganisationWallet
 
 _Listing: TypeAlias = ListAllowed | ListChanged | ListPage | ListVersions | FindCosigners

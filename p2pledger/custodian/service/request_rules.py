@@ -6,17 +6,23 @@ A request without a row is refused. What each task needs of the nodes is in docs
 from enum import Enum, Flag, auto
 from typing import NamedTuple, TypeAlias, get_args
 
-from p2pledger.health_wire.api import GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
-from p2pledger.health_wire.dry_run_api import CheckPolicies
+from p2pledger.health.wire.api import GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
+from p2pledger.health.wire.dry_run_api import CheckPolicies
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Shape, decode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.vault import custodian_wire as wire
-from p2pledger.vault.details_wire import KeepDetails, ListDetails, ListGaps, ListRemainingLines
-from p2pledger.vault.discovery_wire import ConfirmChart, FindChart, GetBirthDate, KeepEmergencyNote, ReadEmergencyNote
-from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameRecords, NameVisits, PreviewEffects
-from p2pledger.vault.enrolment_wire import (
+from p2pledger.records.wire import custodian_wire as wire
+from p2pledger.records.wire.details_wire import KeepDetails, ListDetails, ListGaps, ListRemainingLines
+from p2pledger.records.wire.discovery_wire import (
+    ConfirmChart,
+    FindChart,
+    GetBirthDate,
+    KeepEmergencyNote,
+    ReadEmergencyNote,
+)
+from p2pledger.records.wire.effects_wire import DescribeEffects, NameEssentials, NameRecords, NameVisits, PreviewEffects
+from p2pledger.records.wire.enrolment_wire import (
     DescribeConsents,
     DescribePatient,
     DescribePatientOf,
@@ -26,19 +32,31 @@ from p2pledger.vault.enrolment_wire import (
     EnrolWithDetails,
     ListWaitingPatients,
 )
-from p2pledger.vault.judge_wire import JudgeRequest
-from p2pledger.vault.naming_wire import AnnounceGateway, CheckNaming, GetKeyNames
-from p2pledger.vault.patient_wire import FetchOwn, FetchOwnPart
-from p2pledger.vault.portal_wire import CheckCard, ExchangeSpareKeys, KeepReaderNote, ListReaderNotes, SearchStaff
-from p2pledger.vault.privacy_wire import KeepStaffNames, PatientPrivacyRequest
-from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
-from p2pledger.vault.rights_wire import RightsRequest
-from p2pledger.vault.rules_wire import RulesRequest
-from p2pledger.vault.search_wire import AskListProgress, AskOwnKeys, FetchWithKeys, FilterRecords
-from p2pledger.vault.staff_wire import StaffRequest
-from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, ListPriorities, ListSummaryPage
-from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy
-from p2pledger.vault.wire import FetchRecords, Question
+from p2pledger.records.wire.judge_wire import JudgeRequest
+from p2pledger.records.wire.naming_wire import AnnounceGateway, CheckNaming, GetKeyNames
+from p2pledger.records.wire.patient_wire import FetchOwn, FetchOwnPart
+from p2pledger.records.wire.portal_wire import (
+    CheckCard,
+    ExchangeSpareKeys,
+    KeepReaderNote,
+    ListReaderNotes,
+    SearchStaff,
+)
+from p2pledger.records.wire.privacy_wire import KeepStaffNames, PatientPrivacyRequest
+from p2pledger.records.wire.proxy_wire import ProxyRequest, WitnessRequest
+from p2pledger.records.wire.rights_wire import RightsRequest
+from p2pledger.records.wire.rules_wire import RulesRequest
+from p2pledger.records.wire.search_wire import AskListProgress, AskOwnKeys, FetchWithKeys, FilterRecords
+from p2pledger.records.wire.staff_wire import StaffRequest
+from p2pledger.records.wire.summary_wire import (
+    FindCosigners,
+    IdentifyPatient,
+    ListPage,
+    ListPriorities,
+    ListSummaryPage,
+)
+from p2pledger.records.wire.wallet_wire import FetchWalletCopy, KeepWalletCopy
+from p2pledger.records.wire.wire import FetchRecords, Question
 from p2pledger.wallet.consents import ConsentCard
 
 AboutPatients: TypeAlias = GetLog | GetLine | GetConsents | GetAlerts | GetErasures | GetGuardians | CheckPolicies

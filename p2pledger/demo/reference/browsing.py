@@ -10,9 +10,10 @@ from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.demo.reference.hospital import Hospital
 from p2pledger.demo.reference.region import Region
 from p2pledger.demo.staff import NURSE, OPERATOR, ROLES
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
+from p2pledger.home.home import load_founding
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import CreatedMember
-from p2pledger.node.home.home import Layout, load_founding
 
 
 @contextmanager

@@ -23,8 +23,8 @@ from p2pledger.demo.reference.launcher import WAIT_S_MAX, Done, Launcher, until
 from p2pledger.demo.reference.systems import Systems
 from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.demo.staff import CLIENT, OFFICER, OPERATOR, PEOPLE, PRACTITIONER, STAFF_LIST
-from p2pledger.node.config import read_toml
-from p2pledger.node.settings_editor import put_setting, toml_text
+from p2pledger.home.config import read_toml
+from p2pledger.home.settings_editor import put_setting, toml_text
 from p2pledger.portal.staff.sign_in import RETURN_PATH
 from p2pledger.wallet.keyring import Wallet
 

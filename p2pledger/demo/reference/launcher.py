@@ -32,7 +32,7 @@ _PRELOADED = (
         "hospital.service_checks",
         "portal.staff.service",
         "custodian.adt.service",
-        "store.sql.database",
+        "service.database.sql.database",
     ),
 )
 

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.http.errors import BUSY, RequestError
+from p2pledger.service.http.errors import BUSY, RequestError
 
 WAITING_PER_CALLER_MAX = 100
 """A browser sends at most about this many requests at once over HTTP/2."""

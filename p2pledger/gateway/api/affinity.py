@@ -17,10 +17,10 @@ from starlette.responses import Response
 from p2pledger.gateway.api.forwarding import NO_WORKER, Endpoint, Forwarding
 from p2pledger.gateway.api.streaming import time_limit_s
 from p2pledger.gateway.time_limits import EXTRA_S_MAX
-from p2pledger.http.auth.tokens import Bearer, TokenCheck
-from p2pledger.http.errors import RequestError
-from p2pledger.http.memory import reserve
-from p2pledger.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
+from p2pledger.service.http.auth.tokens import Bearer, TokenCheck
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.memory import reserve
+from p2pledger.service.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
 
 
 def worker_of(subject: str, workers: int) -> int:

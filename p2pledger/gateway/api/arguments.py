@@ -5,7 +5,7 @@ from starlette.requests import Request
 from p2pledger.gateway.api.handlers import read_resource
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.stored import MALFORMED, parse_resource
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 _BODY_BYTES_MAX = 64 * 1024
 

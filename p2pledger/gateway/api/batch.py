@@ -13,7 +13,7 @@ from starlette.types import Message
 from p2pledger.gateway.api.streaming import TOO_LARGE_TO_EMBED, StreamedResponse
 from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
 from p2pledger.gateway.writes.sent_bundles import SentEntry
-from p2pledger.http.errors import FHIR_JSON
+from p2pledger.service.http.errors import FHIR_JSON
 
 _ENTRIES_AT_ONCE = 4
 _BUNDLE_HEADERS = (

@@ -7,7 +7,6 @@ from typing import Literal
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.gateway.api.export_request import (
     NDJSON,
     criteria_in,
@@ -25,7 +24,8 @@ from p2pledger.gateway.operations.export_jobs import ExportOrder, Exports, owner
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import valid_id
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
+from p2pledger.service.http.errors import Fault, RequestError
 
 _Level = Literal["Patient", "Group", ""]
 """The type in the URL of a kick-off request; empty for the whole server."""

@@ -5,16 +5,16 @@ from collections.abc import Sequence
 from typing import Any
 from urllib.parse import parse_qsl
 
-from p2pledger.fhir.resources import without_version
 from p2pledger.gateway.errors import NO_SCOPE
 from p2pledger.gateway.export_terms import ExportCriteria
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY, parse, valid_id
 from p2pledger.gateway.search.matching import search_range
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.resources import without_version
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.errors import Fault, RequestError
 
 PATIENTS_MAX = 50
 """The most patients that an export may name.

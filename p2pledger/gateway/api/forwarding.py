@@ -18,10 +18,10 @@ from starlette.responses import Response
 from starlette.types import Message
 
 from p2pledger.gateway.api.streaming import StreamedResponse
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import MemoryBudget
-from p2pledger.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
 from p2pledger.network.streams import TcpStream
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.memory import MemoryBudget
+from p2pledger.service.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
 
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 NO_WORKER = Fault(503, "transient", "One of the gateway's processes does not answer. Try again shortly.", retry_s=5)

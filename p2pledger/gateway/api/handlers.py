@@ -12,9 +12,9 @@ from starlette.routing import Route
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.formats.media_types import is_xml
-from p2pledger.http.auth.scopes import Permission
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import reserve
+from p2pledger.service.http.auth.scopes import Permission
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.memory import reserve
 
 _TOO_LONG = Fault(413, "too-costly", "The request is too long.")
 _BAD_ENCODING = Fault(400, "invalid", "The body is not one whole gzip stream, as its Content-Encoding says.")

@@ -23,8 +23,9 @@ from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.operations.member_requests import MemberRequests
 from p2pledger.gateway.requests import unsupported
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import (
+from p2pledger.primitives.ids import AccountKey
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.federation_wire import (
     CANNOT_SEARCH,
     CHART_PATH,
     FIND_PATH,
@@ -40,7 +41,6 @@ from p2pledger.http.federation_wire import (
     ReadChart,
     read_cosigned,
 )
-from p2pledger.primitives.ids import AccountKey
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,8 +27,8 @@ from p2pledger.gateway.errors import INTERNAL_ERROR, NO_FORMAT, NO_METHOD, NOT_F
 from p2pledger.gateway.hints import sharing_hints
 from p2pledger.gateway.time_budgets import sharing_budgets
 from p2pledger.gateway.time_limits import time_limit
-from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.network.tracing import HEADER, record_http_status, request_span
+from p2pledger.service.http.errors import FHIR_JSON, Fault, RequestError
 
 _TYPE_WITH_SLASH = re.compile(r"/[A-Z][A-Za-z]+/$")
 _REQUEST_ID = re.compile(r"[!-~]{1,200}")

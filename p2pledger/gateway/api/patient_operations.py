@@ -14,7 +14,7 @@ from p2pledger.gateway.api.responses.resources import document_reply, emergency_
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.requests import unsupported, valid_id
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.service.http.errors import Fault, RequestError
 
 _NO_SOURCE = Fault(400, "invalid", "Name one sourceIdentifier=SYSTEM|VALUE.")
 

@@ -16,14 +16,19 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.client.encryption import seal_to
-from p2pledger.custodian.people.directory import TypedNumber
+from p2pledger.custodian.patients.directory import TypedNumber
 from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.hospital_rules import GatewayRules
 from p2pledger.gateway.people.member_directory import MemberDirectory
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
-from p2pledger.http.portal_wire import (
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.crypto import verify
+from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
+from p2pledger.records.wire.judge_wire import ServerPatients
+from p2pledger.records.wire.summary_wire import IdentifyPatient, PatientKeyReply
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.portal_wire import (
     ENROL_TARGET,
     LINKS_TARGET,
     ORGANISATION_ITSELF,
@@ -41,11 +46,6 @@ from p2pledger.http.portal_wire import (
     SignedPortalRead,
     portal_body,
 )
-from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.crypto import verify
-from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
-from p2pledger.vault.judge_wire import ServerPatients
-from p2pledger.vault.summary_wire import IdentifyPatient, PatientKeyReply
 
 _LIFETIME_MS_MAX = 20 * 60_000
 """A browser signs for ten minutes, and its clock may be ahead."""

@@ -18,7 +18,7 @@ from p2pledger.gateway.operations.cursors import CURSOR
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.r4 import TERMINOLOGY
 from p2pledger.gateway.requests import require, unsupported, valid_id
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 _COMPARTMENTS = ("Device", "Encounter", "Patient", "Practitioner", "RelatedPerson")
 _ABOUT_THE_FORMAT = ("_format", "_pretty")

@@ -1,6 +1,6 @@
 """Refuse the ways of reading that the gateway does not have, each with its reason and what to send instead."""
 
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.service.http.errors import Fault, RequestError
 
 
 def _refusal(text: str) -> Fault:

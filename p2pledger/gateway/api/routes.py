@@ -12,7 +12,6 @@ from starlette.middleware import Middleware as AsgiMiddleware
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.gateway.api.arguments import arguments_of
 from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, header_text, preference, read_body
@@ -46,11 +45,12 @@ from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.writes.feeds import Feeds
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
 from p2pledger.health.consent.evaluator import Reader
-from p2pledger.http.auth.scopes import Permission
-from p2pledger.http.auth.tokens import Bearer, TokenCheck
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
-from p2pledger.vault.details_wire import Requestor
+from p2pledger.records.wire.details_wire import Requestor
+from p2pledger.service.http.auth.scopes import Permission
+from p2pledger.service.http.auth.tokens import Bearer, TokenCheck
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.portal_wire import VERIFIED_CALLER, VERIFIED_COSIGNER
+from p2pledger.service.role_limits import RoleLimitTable
 
 _PROVIDER_S = 2.0
 """How long `metadata` waits for the identity provider. Clients request it before anything else."""

@@ -9,8 +9,8 @@ from starlette.types import Receive, Scope, Send
 
 from p2pledger.gateway.federation.files import FILE_PATH
 from p2pledger.gateway.files.content import IN_MEMORY_MAX, MIB, TRANSFER_S
-from p2pledger.http.errors import Fault
-from p2pledger.http.federation_wire import READ_FILE_PATH
+from p2pledger.service.http.errors import Fault
+from p2pledger.service.http.federation_wire import READ_FILE_PATH
 
 TOO_LARGE_TO_EMBED = Fault(
     413, "too-costly", f"A file of more than {IN_MEMORY_MAX // MIB} MiB must be fetched with a request of its own."

@@ -15,9 +15,9 @@ from p2pledger.gateway.files.large_json import FileSplitter, new_token
 from p2pledger.gateway.formats.media_types import bare, is_xml
 from p2pledger.gateway.writes.documents import NOT_IN_A_BINARY
 from p2pledger.gateway.writes.stored import MALFORMED, RESOURCE_BYTES_MAX
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import reserve
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.memory import reserve
 
 TOO_LARGE_FOR_A_BATCH = Fault(413, "too-costly", "A batch can have up to 16 MiB. Send large files in a transaction.")
 _STALL_S = 30.0

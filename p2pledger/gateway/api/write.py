@@ -11,7 +11,6 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from p2pledger.fhir.pcf import BYTES_MAX
 from p2pledger.gateway.api.batch import BatchDispatcher
 from p2pledger.gateway.api.handlers import Authenticate, header_text, preference, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
@@ -34,8 +33,9 @@ from p2pledger.gateway.writes.label_warnings import LabelWarnings
 from p2pledger.gateway.writes.sent_bundles import SentBundle, SentEntry, kind_of, split_transaction, with_temporary_ids
 from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, Method, RecordWriter, WriteRequest
 from p2pledger.gateway.writes.transaction_entries import PERMISSIONS, require_write
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.pcf import BYTES_MAX
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.service.http.errors import RequestError
 
 _READ_BACK_S = 3.0
 """How long a write's response waits for a representation that the client has not asked for."""

@@ -10,10 +10,10 @@ from p2pledger.client.log_gaps import PartialLog, check_partial_log
 from p2pledger.client.verify import VerifiedLog, check_epoch_is_current, check_log_reply, proven_page
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.health.access.log import EMPTY, decode_line
-from p2pledger.health_wire.api import GetLog, LogReply
+from p2pledger.health.wire.api import GetLog, LogReply
 from p2pledger.primitives.errors import ProofError, Unavailable
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.vault.details_wire import REMAINING_BYTES
+from p2pledger.records.wire.details_wire import REMAINING_BYTES
 
 
 async def proven_log(custodian: CustodianClient, ledger: LedgerClient, pid: bytes) -> VerifiedLog:

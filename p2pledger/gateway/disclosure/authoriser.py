@@ -11,7 +11,6 @@ from typing import NoReturn
 import trio
 from msgspec import structs
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.break_glass import refusal
 from p2pledger.gateway.disclosure.coalescing import SharedAccesses, WantedRecords
 from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
@@ -34,9 +33,10 @@ from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, WITHHELD
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
 from p2pledger.records.chart_index import ChartIndex
+from p2pledger.service.http.errors import RequestError
 
 ACCESS_MS = 60_000
 """How long an access stays valid. It only has to last until its response is sent."""

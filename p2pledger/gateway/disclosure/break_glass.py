@@ -6,7 +6,6 @@ refusal offers this depends only on the caller, never on the patient.
 
 from msgspec.structs import replace
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import DENIED
@@ -14,9 +13,10 @@ from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Cosigner, Requester
 from p2pledger.health.consent.evaluator import Reader
-from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Bearer
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.audit.disclosures import AccessStatement
+from p2pledger.service.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Bearer
+from p2pledger.service.http.errors import Fault, RequestError
 
 _REASON_MAX = 1_000
 _BREAKABLE = Fault(

@@ -17,19 +17,19 @@ from itertools import compress
 import structlog
 import trio
 
-from p2pledger.audit.leases import leases_in
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.gateway.disclosure.leases.chains import DETAILS, LeaseChains
 from p2pledger.gateway.stores import Stores
-from p2pledger.http.turns import Turn
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import P2PLedgerError, StoreError
-from p2pledger.store.errors import LockBusy
-from p2pledger.store.lock_rows import unfenced
-from p2pledger.store.queues import Batch, Item, NewItem
-from p2pledger.store.store import Store
-from p2pledger.vault.details_wire import DETAILS_BYTES, AccessDetail
+from p2pledger.records.audit.leases import leases_in
+from p2pledger.records.wire.details_wire import DETAILS_BYTES, AccessDetail
+from p2pledger.service.database.errors import LockBusy
+from p2pledger.service.database.lock_rows import unfenced
+from p2pledger.service.database.queues import Batch, Item, NewItem
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.turns import Turn
 
 SEND_EVERY_S = 1.0
 _SENDING = "sending access details"

@@ -14,15 +14,15 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import InitVar, dataclass, replace
 from typing import TypeVar
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.search.paging import WHOLE, Result, Slice
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.errors import RequestError
 
 C = TypeVar("C", bound="Result | Unopened")
 _KEY = object()

@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import name_of
-from p2pledger.vault.details_wire import TEXT_MAX
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.records.wire.details_wire import TEXT_MAX
 
 NAME_MAX = 256
 """FHIR's ids and versions are far shorter. The limit keeps a full access detail within one message."""

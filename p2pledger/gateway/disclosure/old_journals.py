@@ -31,13 +31,12 @@ from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.gateway.disclosure.leases.chains import EndedLease
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.health.access.leases import LeaseClose
-from p2pledger.node.home.home import read_bounded
+from p2pledger.home.files import read_bounded, sync_folder
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput, Rejected, StoreError, UnusableStore
-from p2pledger.storage.files import sync_folder
-from p2pledger.store.store import Store
-from p2pledger.vault.details_wire import DETAILS_BYTES, AccessDetail
+from p2pledger.records.wire.details_wire import DETAILS_BYTES, AccessDetail
+from p2pledger.service.database.store import Store
 
 T = TypeVar("T")
 _FOLDER = re.compile(r"journal(-\d+)?")

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.handles import has_readable_date, is_plain
 from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
 from p2pledger.gateway.labels.stays import is_stay, like_reduced
@@ -17,6 +16,7 @@ from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT
 from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
 from p2pledger.records.chart_index import ChartIndex
 

@@ -11,8 +11,8 @@ from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES, Reader
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import Fault, RequestError
 
 _PURPOSES: dict[str, Purpose] = {purpose: purpose for purpose in get_args(Purpose)}
 _NO_PURPOSE = Fault(400, "invalid", "The purpose of use is missing, unknown or not allowed. Set Purpose-Of-Use.")

@@ -7,7 +7,6 @@ A vault service or another member's gateway is told of the colleague, so that it
 
 from dataclasses import replace
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.gateway.disclosure.break_glass import NO_SECOND_SIGNATURE, has_fresh_factor, requester_for
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -15,10 +14,11 @@ from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Cosigner, Requester
-from p2pledger.http.auth.scopes import SmartScope
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.records.audit.disclosures import AccessStatement
+from p2pledger.service.http.auth.scopes import SmartScope
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import Fault, RequestError
 from p2pledger.wallet.keyring import PersonKeys
 
 BAD_COSIGNER = Fault(

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.grants import NAME_MAX, Basis, Grant, GrantedRecord, truncate
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Millis
-from p2pledger.vault.details_wire import RECORDS_MAX, AccessDetail, Action, Requestor, Result
+from p2pledger.records.wire.details_wire import RECORDS_MAX, AccessDetail, Action, Requestor, Result
+from p2pledger.service.http.errors import Fault, RequestError
 
 NOT_RECORDED = Fault(
     503, "transient", "The gateway cannot record this request in its log. Try again later.", retry_s=10

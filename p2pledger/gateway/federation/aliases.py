@@ -8,14 +8,14 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.resources import local_id, objects_in
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.hints import Hints, HintTable
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.references import target_of
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.resources import local_id, objects_in
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import subjects_of
+from p2pledger.service.http.errors import Fault, RequestError
 
 _ID_MAX, _HASH_LENGTH = 64, 24
 _HASHED = re.compile(rf"-\.[0-9a-f]{{{_HASH_LENGTH}}}")

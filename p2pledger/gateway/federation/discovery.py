@@ -10,7 +10,6 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
@@ -19,16 +18,17 @@ from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.requests import NOBODY, valid_id
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import (
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.moved import names_of
+from p2pledger.primitives.errors import Rejected
+from p2pledger.primitives.ids import Bytes16
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.federation_wire import (
     IDENTIFIERS_MAX,
     TEXT_MAX,
     FindPatient,
     PatientFound,
 )
-from p2pledger.moved import names_of
-from p2pledger.primitives.errors import Rejected
-from p2pledger.primitives.ids import Bytes16
 
 BY_PID = ""
 """The system of an identifier that is a pid in hexadecimal. Release 0.4.0 finds nobody by it, and searches nothing."""

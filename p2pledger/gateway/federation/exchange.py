@@ -14,7 +14,6 @@ import trio
 from cachetools import TTLCache
 from msgspec.structs import replace
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.precheck.chart import Request
@@ -23,9 +22,15 @@ from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.health.access.leases import is_lease
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.health.records.commitments import SALT_BYTES, commit
-from p2pledger.http.client import post
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.federation_wire import (
+from p2pledger.moved import names_of
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.crypto import BoxKey
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, Millis
+from p2pledger.records.audit.disclosures import AccessStatement
+from p2pledger.service.http.client import post
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.federation_wire import (
     CANNOT_SEARCH,
     CHART_PATH,
     CHART_REPLY,
@@ -50,11 +55,6 @@ from p2pledger.http.federation_wire import (
     cosign_request,
     sign_request,
 )
-from p2pledger.moved import names_of
-from p2pledger.primitives.codec import decode
-from p2pledger.primitives.crypto import BoxKey
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected
-from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, Millis
 
 T = TypeVar("T")
 NO_REMOTE_GATEWAY = Fault(

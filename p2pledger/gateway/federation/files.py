@@ -12,23 +12,23 @@ import httpx2
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY, Exchange, require_success
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.files.content import CHUNK_BYTES, PREPARATION_S, FileContent, FileSpace, FileTooLarge, Scratch
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import (
+from p2pledger.health.fhir.spans import ExtractedResource, read
+from p2pledger.primitives.codec import Record, decode
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import U64, Bytes32
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.federation_wire import (
     CHART_REPLY,
     READ_FILE_PATH,
     ChartOffer,
     ReadChart,
     RecordsRequest,
 )
-from p2pledger.http.routing import advice_for
-from p2pledger.http.transport import WAIT_S
-from p2pledger.primitives.codec import Record, decode
-from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.ids import U64, Bytes32
+from p2pledger.service.http.routing import advice_for
+from p2pledger.service.http.transport import WAIT_S
 
 FILE_PATH = "/$chart-file"
 """The route for a bare `AskChart`, which release 0.3.0 and earlier lack."""

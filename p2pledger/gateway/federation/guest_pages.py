@@ -9,15 +9,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import groupby
 
-from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.hints import Hints, HintTable, Key
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY, parse, unsupported
 from p2pledger.gateway.search.page_orders import PAGE_LINK_S
 from p2pledger.gateway.search.paging import COUNTED_MAX, Parameters, Slice
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import THE_PATIENT, AskChart, AskRecords, Extent, listed_name, name_hash
+from p2pledger.health.fhir.search.ranking import Ranking
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.federation_wire import THE_PATIENT, AskChart, AskRecords, Extent, listed_name, name_hash
 
 _RESULTS = HintTable("guests' results", PAGE_LINK_S, 500_000, combine=lambda new, old: (*dict.fromkeys((*old, *new)),))
 _FOR_ALL_TYPES = ("_id", "_lastUpdated")

@@ -8,13 +8,13 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent import proxies
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.identity.directory import Identity
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import AskRecords, FindPatient
-from p2pledger.judge.readers import reader_with_key
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.vault.custodian_wire import ReaderReply
+from p2pledger.records.judge.readers import reader_with_key
+from p2pledger.records.wire.custodian_wire import ReaderReply
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.federation_wire import AskRecords, FindPatient
 from p2pledger.wallet.keyring import PersonKeys
 
 _OFFER_MS = 60_000

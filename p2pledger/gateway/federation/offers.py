@@ -17,8 +17,12 @@ from p2pledger.gateway.errors import DENIED, NO_LEDGER
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.health.access.leases import is_lease
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import (
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.ids import Bytes32, Millis
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.federation_wire import (
     REQUEST_BYTES_MAX,
     AskChart,
     AskRecords,
@@ -30,10 +34,6 @@ from p2pledger.http.federation_wire import (
     ReadChart,
     name_hash,
 )
-from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected
-from p2pledger.primitives.ids import Bytes32, Millis
 
 _PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 """Pauses between retries: our own node may be a block behind the reader's."""

@@ -8,10 +8,10 @@ from typing import TypeAlias, TypeVar
 
 import trio
 
-from p2pledger.fhir.file_contents import Findings, examine, findings_in, with_findings
-from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.gateway.files.content import CHUNK_BYTES, FileContent, Scratch
 from p2pledger.gateway.files.large_json import Base64Decoder, TextWithFiles
+from p2pledger.health.fhir.file_contents import Findings, examine, findings_in, with_findings
+from p2pledger.health.fhir.spans import ExtractedResource, Resource
 
 T = TypeVar("T")
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from p2pledger.custodian.ingest.spool import Spool
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.errors import Fault, RequestError
 
 MIB = 1024 * 1024
 CHUNK_BYTES = 3 * 128 * 1024

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from hashlib import sha256
 from typing import Any
 
-from p2pledger.http.auth.tokens import Bearer
+from p2pledger.service.http.auth.tokens import Bearer
 
 _SYSTEM = "urn:p2pledger:uploader"
 

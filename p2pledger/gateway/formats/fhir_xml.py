@@ -16,9 +16,9 @@ from typing import Any, TypeAlias
 
 from lxml import etree
 
-from p2pledger.fhir.patching import exact_json
-from p2pledger.fhir.patching.exact_json import DEPTH_MAX, Number
-from p2pledger.fhir.patching.structures import RESOURCE, Element, elements_of, is_resource_type
+from p2pledger.health.fhir.patching import exact_json
+from p2pledger.health.fhir.patching.exact_json import DEPTH_MAX, Number
+from p2pledger.health.fhir.patching.structures import RESOURCE, Element, elements_of, is_resource_type
 
 TAGS_MAX = 1_000_000
 """The most tags in a document. A transaction of 16 MiB has about half as many."""

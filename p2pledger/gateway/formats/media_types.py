@@ -3,8 +3,8 @@
 import re
 from collections.abc import Collection
 
-from p2pledger.http.errors import FHIR_JSON
 from p2pledger.moved import names_of
+from p2pledger.service.http.errors import FHIR_JSON
 
 FHIR_XML = "application/fhir+xml"
 _OLD_JSON, _OLD_XML = "application/json+fhir", "application/xml+fhir"

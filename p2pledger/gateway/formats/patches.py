@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from p2pledger.fhir.patching import patches
-from p2pledger.fhir.patching.patches import OPERATIONS_MAX, BadPatch, RecordPatch
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.patching import patches
+from p2pledger.health.fhir.patching.patches import OPERATIONS_MAX, BadPatch, RecordPatch
+from p2pledger.service.http.errors import Fault, RequestError
 
 __all__ = ["OPERATIONS_MAX", "Patch", "require_no_new_flaws"]
 

@@ -7,12 +7,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from p2pledger.fhir.belonging import LETTERS, ChartGraph, RecordTies, Tie, may_have_part
-from p2pledger.fhir.inheritance import Link
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.fetcher import Fetcher, Wanted
 from p2pledger.gateway.labels.found import Key, key_of
 from p2pledger.gateway.labels.referrers import ALL_REFERRERS, types_of
+from p2pledger.health.fhir.belonging import LETTERS, ChartGraph, RecordTies, Tie, may_have_part
+from p2pledger.health.fhir.inheritance import Link
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
 
 

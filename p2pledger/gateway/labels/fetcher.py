@@ -13,10 +13,6 @@ from typing import TypeAlias, TypeVar
 
 import trio
 
-from p2pledger.fhir.directory_types import DIRECTORY
-from p2pledger.fhir.file_contents import files_that_may_have_codes, may_be_examined
-from p2pledger.fhir.inheritance import RecordLinks, identifiers_of
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, TOO_SLOW
 from p2pledger.gateway.labels.found import Found, Key, Referrer, key_of, referrals
 from p2pledger.gateway.labels.referrers import ALL_REFERRERS, Filters, Searches, by_sensitive_code, narrowed
@@ -36,9 +32,13 @@ from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.gateway.upstream.reverse_searches import ReverseSearch
 from p2pledger.gateway.upstream.scans import Scan
-from p2pledger.http.errors import TOO_MANY, Fault, RequestError
-from p2pledger.http.turns import Turn
+from p2pledger.health.fhir.directory_types import DIRECTORY
+from p2pledger.health.fhir.file_contents import files_that_may_have_codes, may_be_examined
+from p2pledger.health.fhir.inheritance import RecordLinks, identifiers_of
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.errors import TOO_MANY, Fault, RequestError
+from p2pledger.service.http.turns import Turn
 
 T = TypeVar("T")
 _Found: TypeAlias = Sequence[ExtractedResource] | Fault

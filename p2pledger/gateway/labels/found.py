@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.referrers import ALL_REFERRERS
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
 
 Key: TypeAlias = tuple[str, str]

@@ -15,12 +15,6 @@ from cachetools import LRUCache
 
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
-from p2pledger.fhir.belonging import ChartGraph
-from p2pledger.fhir.clinical_dates import months_of
-from p2pledger.fhir.compartments import CLASSES, RELATED_CLASSES, ResourceClass, class_of
-from p2pledger.fhir.origins import IN_THE_NAME_OF, NO_ENCOUNTER, UNKNOWN, OriginResolver
-from p2pledger.fhir.sensitivity import Label
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.belonging import Surroundings
 from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
 from p2pledger.gateway.labels.origins import Origins
@@ -29,6 +23,12 @@ from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.health.consent.contracts import Consent, PolicyException
 from p2pledger.health.consent.record_versions import explained
+from p2pledger.health.fhir.belonging import ChartGraph
+from p2pledger.health.fhir.clinical_dates import months_of
+from p2pledger.health.fhir.compartments import CLASSES, RELATED_CLASSES, ResourceClass, class_of
+from p2pledger.health.fhir.origins import IN_THE_NAME_OF, NO_ENCOUNTER, UNKNOWN, OriginResolver
+from p2pledger.health.fhir.sensitivity import Label
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef, record_handle
 from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.codec import Value
@@ -38,7 +38,7 @@ from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.consent_names import upstream_ref
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
 from p2pledger.records.wholes import Whole
-from p2pledger.vault.custodian_wire import HANDLE_NAME_MAX, HandleKind
+from p2pledger.records.wire.custodian_wire import HANDLE_NAME_MAX, HandleKind
 
 _CHARTS_MAX = 4_096
 HandleName: TypeAlias = tuple[HandleKind, str]

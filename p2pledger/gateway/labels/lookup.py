@@ -22,18 +22,6 @@ import structlog
 import trio
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.code_tables import CodeTable, Labels, tag_labels
-from p2pledger.fhir.inheritance import (
-    LabelGraph,
-    Link,
-    RecordLinks,
-    Step,
-    links,
-    steps_from_referrer,
-    steps_from_target,
-)
-from p2pledger.fhir.sensitivity import Label, by_reason, has_security_label
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.belonging import BelongingLookup, Surroundings
 from p2pledger.gateway.labels.fetcher import Fetcher, Wanted, compute
 from p2pledger.gateway.labels.found import Key, key_of
@@ -43,9 +31,21 @@ from p2pledger.gateway.labels.stays import reduce_stay
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.stay_searches import is_still_found
-from p2pledger.http.errors import Fault
+from p2pledger.health.fhir.code_tables import CodeTable, Labels, tag_labels
+from p2pledger.health.fhir.inheritance import (
+    LabelGraph,
+    Link,
+    RecordLinks,
+    Step,
+    links,
+    steps_from_referrer,
+    steps_from_target,
+)
+from p2pledger.health.fhir.sensitivity import Label, by_reason, has_security_label
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.errors import Fault
 
 _log = structlog.get_logger()
 

@@ -9,13 +9,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from p2pledger.fhir.origins import OriginResolver
-from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.search.references import comma_lists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
+from p2pledger.health.fhir.origins import OriginResolver
+from p2pledger.health.fhir.spans import ExtractedResource, Resource
 from p2pledger.health.records.commitments import AUTHORS_MAX
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 

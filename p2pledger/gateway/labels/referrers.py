@@ -10,14 +10,14 @@ from datetime import date, timedelta
 from functools import cache
 from itertools import pairwise
 
-from p2pledger.fhir.code_systems import LOINC
-from p2pledger.fhir.code_tables import codings
-from p2pledger.fhir.default_codes import sensitive_loinc_codes
-from p2pledger.fhir.inheritance import Link
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import PARAMETERS, values_at
 from p2pledger.gateway.search.references import any_of
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
+from p2pledger.health.fhir.code_systems import LOINC
+from p2pledger.health.fhir.code_tables import codings
+from p2pledger.health.fhir.default_codes import sensitive_loinc_codes
+from p2pledger.health.fhir.inheritance import Link
+from p2pledger.health.fhir.spans import ExtractedResource
 
 Filters = tuple[tuple[str, str], ...]
 Searches = Sequence[Filters]

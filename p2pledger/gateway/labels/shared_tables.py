@@ -1,4 +1,4 @@
-"""Keep gateways that share a store on the same label tables (`custodian/operator_files.py`).
+"""Keep gateways that share a store on the same label tables (`custodian/two_machines/operator_files.py`).
 
 A gateway reads its own files only when it starts, and stores those that were edited. From then on it follows the
 store. It remembers the last tables in its spool, so that it can start while the database is down.
@@ -12,12 +12,12 @@ import trio
 
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.custodian.operator_files import Version
+from p2pledger.custodian.two_machines.operator_files import Version
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
-from p2pledger.store.errors import StoreUnavailable
-from p2pledger.store.keys import ROW_BYTES_MAX
-from p2pledger.store.store import Store
+from p2pledger.service.database.errors import StoreUnavailable
+from p2pledger.service.database.keys import ROW_BYTES_MAX
+from p2pledger.service.database.store import Store
 
 FOLLOW_EVERY_S = 2.0
 _LAST = "label tables"

@@ -17,15 +17,15 @@ from typing import TypeVar
 
 import trio
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels.found import Found, Key, key_of
 from p2pledger.gateway.stores import Stores
-from p2pledger.http.errors import Fault
-from p2pledger.http.turns import Turn
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.errors import StoreUnavailable
-from p2pledger.store.marks import change_mark, read_mark
-from p2pledger.store.store import Store
+from p2pledger.service.database.errors import StoreUnavailable
+from p2pledger.service.database.marks import change_mark, read_mark
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import Fault
+from p2pledger.service.http.turns import Turn
 
 T = TypeVar("T")
 SHARED_S_MAX = 1.0

@@ -3,10 +3,10 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.reduced_stays import reduced, restored
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.reduced_stays import reduced, restored
+from p2pledger.health.fhir.spans import ExtractedResource
 
 
 @dataclass(frozen=True, slots=True)

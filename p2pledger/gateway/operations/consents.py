@@ -8,7 +8,6 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from p2pledger.fhir.pcf import read_consent
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant
@@ -20,12 +19,13 @@ from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.sources.ledger import LedgerRecords, ledger_basis
 from p2pledger.gateway.upstream.charts import in_charts
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
-from p2pledger.http.auth.scopes import Permission
-from p2pledger.http.errors import Fault, IssueType, RequestError
+from p2pledger.health.fhir.pcf import read_consent
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
 from p2pledger.records.consent_names import data_of
-from p2pledger.vault.custodian_wire import ProposedConsent
+from p2pledger.records.wire.custodian_wire import ProposedConsent
+from p2pledger.service.http.auth.scopes import Permission
+from p2pledger.service.http.errors import Fault, IssueType, RequestError
 
 _ID = re.compile(r"[0-9a-f]{32}")
 _PATIENT = re.compile(r"Patient/([A-Za-z0-9.-]{1,64})")

@@ -7,7 +7,7 @@ import msgspec
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.service.http.errors import Fault, RequestError
 
 CURSOR = "_page"
 _WRONG_PAGE = Fault(400, "invalid", "This page link has expired or belongs to another user. Search again.")

@@ -26,10 +26,10 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.access.emergency import sign_opening
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, StoreError, Unavailable
-from p2pledger.vault.custodian_wire import PID_SYSTEM, PreparedReply
-from p2pledger.vault.judge_wire import ServerPatients
+from p2pledger.records.wire.custodian_wire import PID_SYSTEM, PreparedReply
+from p2pledger.records.wire.judge_wire import ServerPatients
+from p2pledger.service.http.errors import Fault, RequestError
 
 _log = structlog.get_logger()
 _TRIES = 3

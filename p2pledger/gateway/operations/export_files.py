@@ -9,7 +9,7 @@ import trio
 
 from p2pledger.gateway.export_terms import OUTCOMES
 from p2pledger.gateway.sources.export_source import ExportLine
-from p2pledger.http.errors import Fault
+from p2pledger.service.http.errors import Fault
 
 LIFETIME_S = 24 * 3600
 FILE_BYTES, FILE_LINES, FILE_PATIENTS = 8 * 1024 * 1024, 2_000, 50

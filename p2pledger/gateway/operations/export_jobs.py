@@ -19,7 +19,6 @@ import msgspec
 import structlog
 import trio
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
@@ -42,11 +41,12 @@ from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.overlay_export import OverlayExport
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_export import VaultExport
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import separate_account
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.errors import LockBusy, StoreUnavailable
+from p2pledger.service.database.errors import LockBusy, StoreUnavailable
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.memory import separate_account
 
 T = TypeVar("T")
 SWEEP_S = 600.0

@@ -25,15 +25,15 @@ from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.imported import is_first_import, remove_imported
 from p2pledger.gateway.operations.export_files import LIFETIME_S, MANIFEST_FILE, NO_SPACE, REQUEST_FILE, ExportLimits
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import ConfigError, Rejected, StoreError
-from p2pledger.store.queues import Batch, Item, NewItem
-from p2pledger.store.rows import Rows
-from p2pledger.store.store import Store
-from p2pledger.vault.bucket import BucketStore
-from p2pledger.vault.objects import OBJECT_BYTES_MAX, DirectoryStore, ObjectStore
+from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.records.objects.objects import OBJECT_BYTES_MAX, DirectoryStore, ObjectStore
+from p2pledger.service.database.queues import Batch, Item, NewItem
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import Fault, RequestError
 
 _JOBS, _FAILED, _FILES, _TOTALS = "exports", "failed exports", "export files", "export totals"
 _OBJECTS, _DISCARDED = "export objects", "discarded exports"

@@ -4,8 +4,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from p2pledger.fhir.directory_types import EQUIPMENT
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -16,7 +14,9 @@ from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import Name, name_of, names_of_record, referred_to, targets_in
 from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.source import RecordSource
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.directory_types import EQUIPMENT
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 ROUNDS_MAX, INCLUDED_MAX = 10, 10_000
 """How many references `:iterate` follows from a match, and how many records it may bring."""

@@ -16,7 +16,6 @@ from itertools import compress
 from sys import maxsize
 from typing import Any
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
@@ -31,7 +30,8 @@ from p2pledger.gateway.sources.lists import Wanted
 from p2pledger.gateway.sources.matches import UNDECIDED
 from p2pledger.gateway.sources.merged import MergedReader, upstream_source
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, UNIDENTIFIED_WITHHELD
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 _NO_RECORD = ("_id", "p2pledger-nothing")
 """A filter for a search that is known to find nothing, but whose reader and parameters must still be checked."""

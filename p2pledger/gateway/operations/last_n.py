@@ -6,10 +6,10 @@ The upstream server is never asked for this operation: a hidden result would tak
 import re
 from collections.abc import Sequence
 
-from p2pledger.fhir.search.latest import codes_of, time_of
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.search.paging import Parameters
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.search.latest import codes_of, time_of
+from p2pledger.service.http.errors import Fault, RequestError
 
 LAST_N, MAX = "$lastn", "max"
 NOT_LAST_N = Fault(

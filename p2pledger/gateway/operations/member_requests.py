@@ -12,8 +12,6 @@ from urllib.parse import urlencode
 import trio
 from cachetools import TTLCache
 
-from p2pledger.fhir.directory_types import CORE_DIRECTORY
-from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.gate import Page, Released
@@ -39,12 +37,14 @@ from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT, failures_among
 from p2pledger.health.access.leases import LEASE, is_lease
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import TOO_MANY, Fault, RequestError
-from p2pledger.http.federation_wire import AskChart, ChartOffer, Extent, ReadChart, listed_name, name_hash
+from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
+from p2pledger.health.fhir.search.ranking import Ranking
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.vault.details_wire import Requestor
+from p2pledger.records.wire.details_wire import Requestor
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import TOO_MANY, Fault, RequestError
+from p2pledger.service.http.federation_wire import AskChart, ChartOffer, Extent, ReadChart, listed_name, name_hash
 
 _ALL_SCOPES = Scopes.parse("user/*.rs")
 _DUPLICATE = "This patient is merged with another Patient, whose records are not included."

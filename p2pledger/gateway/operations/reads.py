@@ -27,7 +27,7 @@ from p2pledger.gateway.sources.provenance import custodian_reference
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.stored import ETAG, RecordWriter, Stored
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from p2pledger.fhir.directory_types import EQUIPMENT
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
@@ -31,7 +30,8 @@ from p2pledger.gateway.search.references import (
 from p2pledger.gateway.sources.merged import MergedReader, upstream_source
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.directory_types import EQUIPMENT
+from p2pledger.service.http.errors import RequestError
 
 SEARCHES_AT_ONCE = 8
 

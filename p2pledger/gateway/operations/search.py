@@ -8,8 +8,6 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from p2pledger.fhir.directory_types import EQUIPMENT
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.chained_parameters import is_join, joins_in, sort_keys_in
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page, Released
@@ -38,9 +36,11 @@ from p2pledger.gateway.sources.ledger import search_ledger
 from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.directory_types import EQUIPMENT
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
-from p2pledger.vault.details_wire import Action
+from p2pledger.records.wire.details_wire import Action
+from p2pledger.service.http.errors import Fault, RequestError
 
 _INCLUDED_MAX = 100
 """How many directory records a page link remembers, so that `$everything` does not repeat them."""

@@ -21,13 +21,13 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.single_jobs import run_single
 from p2pledger.gateway.sources.ledger import authorised_pid
 from p2pledger.health.access.log import decode_head
-from p2pledger.health_wire.api import ConsentsReply, GetConsents, GetLog, LogReply
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
+from p2pledger.health.wire.api import ConsentsReply, GetConsents, GetLog, LogReply
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 
 POLL_EVERY_S = 5.0
 PAUSE_FIRST_MS, PAUSE_MAX_MS = 10_000, 3_600_000

@@ -18,12 +18,12 @@ import trio
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.imported import is_first_import, remove_imported
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.node.home.home import read_bounded
+from p2pledger.home.files import read_bounded
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_members
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import Fault, RequestError
 
 SUBSCRIPTIONS_MAX, PER_SUBSCRIBER_MAX = 1_000, 20
 _TABLE = "subscriptions"

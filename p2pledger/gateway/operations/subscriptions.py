@@ -13,7 +13,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant
@@ -24,9 +23,10 @@ from p2pledger.gateway.operations.search import ReleasedPage
 from p2pledger.gateway.operations.subscription_sender import SubscriptionSender
 from p2pledger.gateway.operations.subscription_store import Subscription
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
+from p2pledger.service.http.errors import Fault, RequestError
 
 _TEXT_MAX = 1_000
 _CRITERIA = re.compile(r"(AuditEvent|Consent)\?patient=(?:Patient/)?([A-Za-z0-9.-]{1,64})")

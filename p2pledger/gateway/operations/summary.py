@@ -8,11 +8,6 @@ from functools import partial
 import trio
 
 from p2pledger.client.times import instant
-from p2pledger.fhir.clinical.codes import CODES, LOINC, SNOMED
-from p2pledger.fhir.clinical.documents import QUOTED
-from p2pledger.fhir.clinical.elements import text
-from p2pledger.fhir.clinical.results import contained_results
-from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page, Released
 from p2pledger.gateway.disclosure.grants import GrantedRecord
@@ -36,8 +31,13 @@ from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.source import RecordSource
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.clinical.codes import CODES, LOINC, SNOMED
+from p2pledger.health.fhir.clinical.documents import QUOTED
+from p2pledger.health.fhir.clinical.elements import text
+from p2pledger.health.fhir.clinical.results import contained_results
+from p2pledger.health.fhir.search.ranking import Ranking
 from p2pledger.primitives.durations import DAY_MS
+from p2pledger.service.http.errors import RequestError
 
 _ESSENTIAL = (
     "Condition", "AllergyIntolerance", "MedicationStatement", "MedicationRequest", "Immunization", "DeviceUseStatement",

@@ -8,21 +8,27 @@ from dataclasses import dataclass, field
 
 import trio
 
-from p2pledger.fhir.clinical.document_sections import DocumentContent, DocumentSection, of_cda, of_fhir
-from p2pledger.fhir.clinical.documents import DATES, document_facts, is_summary, places_to_read, structured_attachments
-from p2pledger.fhir.clinical.elements import objects, span_ms, text
-from p2pledger.fhir.clinical.narratives import tree_of
-from p2pledger.fhir.clinical.status import is_invalid
-from p2pledger.fhir.file_contents import decoded
-from p2pledger.fhir.spans import Resource
-from p2pledger.fhir.xml_text import looks_like_xml
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.files.content import IN_MEMORY_MAX
 from p2pledger.gateway.operations.summary_sections import SummaryChart, SummaryRecord, SummaryRow, product_reference
 from p2pledger.gateway.search.references import target_of
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.clinical.document_sections import DocumentContent, DocumentSection, of_cda, of_fhir
+from p2pledger.health.fhir.clinical.documents import (
+    DATES,
+    document_facts,
+    is_summary,
+    places_to_read,
+    structured_attachments,
+)
+from p2pledger.health.fhir.clinical.elements import objects, span_ms, text
+from p2pledger.health.fhir.clinical.narratives import tree_of
+from p2pledger.health.fhir.clinical.status import is_invalid
+from p2pledger.health.fhir.file_contents import decoded
+from p2pledger.health.fhir.spans import Resource
+from p2pledger.health.fhir.xml_text import looks_like_xml
 from p2pledger.primitives.errors import InvalidInput, PeerFault, Unavailable
+from p2pledger.service.http.errors import RequestError
 
 
 @dataclass(frozen=True, slots=True)

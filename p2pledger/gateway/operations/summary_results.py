@@ -8,14 +8,14 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 
-from p2pledger.fhir.clinical.elements import objects, text
-from p2pledger.fhir.clinical.results import other_subject, result_facts
-from p2pledger.fhir.search.ranking import Ranking
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.search.paging import PAGE_MAX, Parameters, Slice
 from p2pledger.gateway.search.references import any_of
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.clinical.elements import objects, text
+from p2pledger.health.fhir.clinical.results import other_subject, result_facts
+from p2pledger.health.fhir.search.ranking import Ranking
+from p2pledger.service.http.errors import RequestError
 
 UNFINISHED = "Older results could not all be searched, so a test that was last done earlier may be missing."
 _PAGES_MAX = 5

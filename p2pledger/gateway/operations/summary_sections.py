@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal, TypeAlias
 
-from p2pledger.fhir.clinical.alerts import alert_kind
-from p2pledger.fhir.clinical.elements import objects, text, texts
-from p2pledger.fhir.clinical.medicines import MedicineRecord, reconcile, unmatched_stops
-from p2pledger.fhir.clinical.results import latest_places, replaced_places, result_facts
-from p2pledger.fhir.clinical.status import is_current, is_invalid, is_overdue
-from p2pledger.fhir.spans import Resource
 from p2pledger.gateway.search.references import target_of
+from p2pledger.health.fhir.clinical.alerts import alert_kind
+from p2pledger.health.fhir.clinical.elements import objects, text, texts
+from p2pledger.health.fhir.clinical.medicines import MedicineRecord, reconcile, unmatched_stops
+from p2pledger.health.fhir.clinical.results import latest_places, replaced_places, result_facts
+from p2pledger.health.fhir.clinical.status import is_current, is_invalid, is_overdue
+from p2pledger.health.fhir.spans import Resource
 
 Search: TypeAlias = Literal["essential", "orders", "directives", "procedures", "results", "reports", "documents"]
 """The searches that `summary.py` makes."""

@@ -13,11 +13,11 @@ import trio
 from cachetools import LRUCache
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.deciding_state import NOBODY
+from p2pledger.custodian.reads.deciding_state import NOBODY
 from p2pledger.gateway.labels.handles import DUMMY_NAME
 from p2pledger.primitives.errors import PeerFault, Unavailable
-from p2pledger.vault.custodian_wire import HandleKind
-from p2pledger.vault.enrolment_wire import PatientEntry, ReadEnrolment
+from p2pledger.records.wire.custodian_wire import HandleKind
+from p2pledger.records.wire.enrolment_wire import PatientEntry, ReadEnrolment
 
 T = TypeVar("T")
 REPLY_LIFETIME_S = 3600.0

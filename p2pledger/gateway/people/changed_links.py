@@ -27,9 +27,9 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import search_range
 from p2pledger.gateway.single_jobs import run_single
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import P2PLedgerError, StoreError
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import RequestError
 
 _TABLE, _ROW = "positions", b"link sweep"
 SWEEP_EVERY_S = 60.0

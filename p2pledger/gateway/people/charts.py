@@ -7,7 +7,7 @@ from typing import TypeAlias
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.deciding_state import NOBODY
+from p2pledger.custodian.reads.deciding_state import NOBODY
 from p2pledger.gateway.people.cached_directory import CachingCustodianClient, ReplyCache
 from p2pledger.gateway.people.unrecorded_changes import UnrecordedChanges, inherited_by
 from p2pledger.gateway.precheck.chart import Chart
@@ -17,12 +17,12 @@ from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusio
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import RESTRICTION_MARK
 from p2pledger.health.queries import custodian_of
-from p2pledger.judge.chain_judge import CopiedChain
-from p2pledger.judge.patient_judge import PatientJudge
-from p2pledger.judge.state_copy import StateCopy
 from p2pledger.primitives.errors import Unavailable
-from p2pledger.vault.enrolment_wire import DescribePatient, DescribePatientOf
-from p2pledger.vault.judge_wire import ChartNames
+from p2pledger.records.judge.chain_judge import CopiedChain
+from p2pledger.records.judge.patient_judge import PatientJudge
+from p2pledger.records.judge.state_copy import StateCopy
+from p2pledger.records.wire.enrolment_wire import DescribePatient, DescribePatientOf
+from p2pledger.records.wire.judge_wire import ChartNames
 from p2pledger.wallet.consents import ConsentCard
 
 _Patient: TypeAlias = DescribePatient | DescribePatientOf

@@ -7,7 +7,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Cosigner
-from p2pledger.http.auth.tokens import Bearer
+from p2pledger.service.http.auth.tokens import Bearer
 
 
 class PeopleDirectory(Protocol):

@@ -13,8 +13,7 @@ from typing import Any, TypeVar
 import structlog
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service.patient_details import Demographics, is_placeholder
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.custodian.patients.details import Demographics, is_placeholder
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.merge_links import (
@@ -31,9 +30,9 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import comma_lists
 from p2pledger.gateway.upstream.bundles import in_bundle
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import P2PLedgerError
-from p2pledger.vault.enrolment_wire import (
+from p2pledger.records.wire.enrolment_wire import (
     IDENTIFIERS_MAX,
     LINKS_MAX,
     DetailedEntry,
@@ -41,7 +40,8 @@ from p2pledger.vault.enrolment_wire import (
     PatientEntry,
     ReadEnrolment,
 )
-from p2pledger.vault.judge_wire import ServerPatients
+from p2pledger.records.wire.judge_wire import ServerPatients
+from p2pledger.service.http.errors import RequestError
 
 T = TypeVar("T")
 _ID = re.compile(r"(?!\.+$)[A-Za-z0-9.-]{1,64}")

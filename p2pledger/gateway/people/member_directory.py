@@ -7,13 +7,10 @@ involve the copy of the state.
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.deciding_state import NOBODY
-from p2pledger.fhir.pcf import FOREVER_MS
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.custodian.reads.deciding_state import NOBODY
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import LabelLookup
@@ -28,14 +25,17 @@ from p2pledger.gateway.people.unrecorded_changes import UnrecordedChanges
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Cosigner
 from p2pledger.health.consent.contracts import Consent
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
-from p2pledger.judge.state_copy import StateCopy
+from p2pledger.health.fhir.pcf import FOREVER_MS
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.chart_index import ChartIndex
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, PID_SYSTEM
-from p2pledger.vault.enrolment_wire import DescribePatient, DescribePatientOf
+from p2pledger.records.judge.state_copy import StateCopy
+from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX, PID_SYSTEM
+from p2pledger.records.wire.enrolment_wire import DescribePatient, DescribePatientOf
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 
 _CACHED_MS = 60_000
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import target_of
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX
 
 MERGE_LINKS = ("replaces", "replaced-by")
 """The types of `Patient.link` that mean a merge. `refer` and `seealso` do not."""

@@ -14,9 +14,8 @@ from msgspec.structs import replace
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.people.enrolment import UpstreamPatients, entry_of
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Rejected, Unavailable
-from p2pledger.vault.naming_wire import (
+from p2pledger.records.wire.naming_wire import (
     AnnounceGateway,
     CheckNaming,
     GetKeyNames,
@@ -25,6 +24,7 @@ from p2pledger.vault.naming_wire import (
     NamingReply,
     NamingRequest,
 )
+from p2pledger.service.http.errors import RequestError
 
 R = TypeVar("R", bound=NamingAnswer)
 _START_WAIT_S, _RETRY_S, _KNOWN_WAIT_S = 10.0, 5.0, 2.0

@@ -12,15 +12,15 @@ from typing import Protocol
 
 import trio
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.people.enrolment import is_fhir_id
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import name_of, target_of
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream
 from p2pledger.gateway.upstream.notices import failures_among
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput, Unavailable
+from p2pledger.service.http.errors import RequestError
 
 _IDS_ON_PAGE = 100
 _READS_AT_ONCE = 4

@@ -8,10 +8,11 @@ import secrets
 from hashlib import blake2b
 from pathlib import Path
 
-from p2pledger.custodian.service import staff_list
-from p2pledger.node.home.home import load_seed, write_new
+from p2pledger.custodian.staff import staff_list
+from p2pledger.home.files import write_new
+from p2pledger.home.home import load_seed
 from p2pledger.primitives.codec import encode
-from p2pledger.store.keys import StoreKeys
+from p2pledger.service.database.keys import StoreKeys
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 SECRET_BYTES = 32

@@ -17,8 +17,7 @@ from msgspec import structs
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient, StaffKind
-from p2pledger.custodian.service.staff_credentials import RENEWED_MS
-from p2pledger.fhir.pcf import FOREVER_MS
+from p2pledger.custodian.staff.credentials import RENEWED_MS
 from p2pledger.gateway.errors import NO_CREDENTIAL, NO_LEDGER, NOT_ENROLLED, SUSPENDED
 from p2pledger.gateway.people.cached_directory import REPLY_TIMEOUT_S
 from p2pledger.gateway.people.expiring_cache import ExpiringCache
@@ -28,23 +27,24 @@ from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.health import state_keys
 from p2pledger.health.access import quotas
 from p2pledger.health.consent.evaluator import Reader
+from p2pledger.health.fhir.pcf import FOREVER_MS
 from p2pledger.health.identity.credentials import credentials_of
 from p2pledger.health.identity.directory import Organisation, identity_of
 from p2pledger.health.vocabulary import Role
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
-from p2pledger.judge.chain_judge import CURRENT_S
-from p2pledger.judge.copy_file import CopiedState
-from p2pledger.judge.readers import QueuedReader, reader_with_key, with_queued
-from p2pledger.judge.state_copy import AGE_MS_MAX, StateCopy
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.records.judge.chain_judge import CURRENT_S
+from p2pledger.records.judge.copy_file import CopiedState
+from p2pledger.records.judge.readers import QueuedReader, reader_with_key, with_queued
+from p2pledger.records.judge.state_copy import AGE_MS_MAX, StateCopy
+from p2pledger.records.wire.custodian_wire import EnrolledReply
+from p2pledger.records.wire.judge_wire import ListedReader
+from p2pledger.records.wire.links import CONNECTIONS_MAX
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 from p2pledger.state.view import StateView
-from p2pledger.vault.custodian_wire import EnrolledReply
-from p2pledger.vault.judge_wire import ListedReader
-from p2pledger.vault.links import CONNECTIONS_MAX
 from p2pledger.wallet.keyring import PersonKeys
 
 CHANGES_AT_ONCE = CONNECTIONS_MAX - 4

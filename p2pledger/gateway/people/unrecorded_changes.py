@@ -5,7 +5,7 @@ Memory is enough, because a chart's Patient is read again before the chart is sh
 
 from collections.abc import Iterable
 
-from p2pledger.vault.enrolment_wire import UnrecordedChange
+from p2pledger.records.wire.enrolment_wire import UnrecordedChange
 
 
 class UnrecordedChanges:

@@ -1,6 +1,6 @@
 """Predict which records the chain will let a reader see, and build the access requests for them.
 
-The judge (`p2pledger/judge`) decides the requests that `records.request_search` tries. Records that are allowed
+The judge (`p2pledger/records/judge`) decides the requests that `records.request_search` tries. Records that are allowed
 together go into one request, so usually only one is sent.
 """
 
@@ -10,7 +10,6 @@ from dataclasses import dataclass, field, replace
 
 from msgspec import structs
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import gateway_access_id
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.requester import Requester
@@ -19,16 +18,16 @@ from p2pledger.health.consent.evaluator import Decision, EvaluationContext
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.reach import ReachQuery
-from p2pledger.health_wire.dry_run_api import PolicyCheck
-from p2pledger.http.errors import RequestError
-from p2pledger.judge.chain_judge import AskedChain, Case
-from p2pledger.judge.merged_charts import is_closed_by_merge, without_closing
-from p2pledger.judge.patient_judge import PatientJudge
-from p2pledger.judge.readers import Applicant
+from p2pledger.health.wire.dry_run_api import PolicyCheck
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Unavailable
 from p2pledger.primitives.ids import ChainId
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.judge.chain_judge import AskedChain, Case
+from p2pledger.records.judge.merged_charts import is_closed_by_merge, without_closing
+from p2pledger.records.judge.patient_judge import PatientJudge
+from p2pledger.records.judge.readers import Applicant
 from p2pledger.records.reader import ask_for
 from p2pledger.records.request_search import (
     RecordGroup,
@@ -41,6 +40,7 @@ from p2pledger.records.request_search import (
 from p2pledger.records.staff_access import without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.wholes import with_wholes
+from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import ConsentCard
 
 

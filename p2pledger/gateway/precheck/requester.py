@@ -3,16 +3,16 @@
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.judge.readers import Applicant, QueuedReader
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.records.audit.disclosures import AccessStatement
+from p2pledger.records.judge.readers import Applicant, QueuedReader
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.wallet.keyring import PersonKeys
 
 

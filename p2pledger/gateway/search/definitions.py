@@ -1,6 +1,6 @@
 """Say how the gateway uses R4's search parameters: which one names the patient, and which modifiers it passes on."""
 
-from p2pledger.fhir.search.definitions import (
+from p2pledger.health.fhir.search.definitions import (
     ELEMENTS,
     MHD_PARAMETERS,
     PARAMETERS,

@@ -3,11 +3,11 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import SearchParameter, values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import Name, name_of, names_of_record, target_of, targets_in
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 _CANNOT_EVALUATE = Fault(
     400,

@@ -2,16 +2,16 @@
 
 from collections.abc import Sequence
 
-from p2pledger.fhir.search import matching
-from p2pledger.fhir.search.matching import (
+from p2pledger.health.fhir.search import matching
+from p2pledger.health.fhir.search.matching import (
     RecordSearch,
     UnsupportedSearch,
     can_evaluate,
     sort_values,
     sorted_by,
 )
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.errors import Fault, RequestError
 
 __all__ = ["LocalSearch", "can_evaluate", "search_range", "sort_values", "sorted_by"]
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from hashlib import sha256
 
 from p2pledger.gateway.hints import Hints, HintTable
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 PAGE_LINK_S = 900
 """How long after the first page the links to the others work."""

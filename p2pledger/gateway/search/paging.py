@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias, TypeVar
 
-from p2pledger.fhir.search.ranking import Ranking
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.search.ranking import Ranking
+from p2pledger.health.fhir.spans import ExtractedResource
 
 T = TypeVar("T")
 R = TypeVar("R", bound="Result")

@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import SearchParameter
+from p2pledger.health.fhir.spans import ExtractedResource
 
 Name: TypeAlias = tuple[str, str]
 """A record's type and id. A reference can also give a canonical URL in place of the id, or leave the type empty."""

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import msgspec
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import ELEMENTS, values_at
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 _SUBSETTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-ObservationValue", "code": "SUBSETTED"}
 _ALWAYS = frozenset({"resourceType", "id", "meta", "implicitRules", "modifierExtension"})

@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping
 from urllib.parse import parse_qsl
 
 from p2pledger.gateway.search.paging import Parameters
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.service.http.errors import Fault, RequestError
 
 TYPE_FILTER = "_typeFilter"
 _FILTERS = ("category", "code", "status", "type")

@@ -4,11 +4,11 @@ import json
 from typing import Any
 
 from p2pledger.client.times import instant
-from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
+from p2pledger.health.fhir.pcf import FOREVER_MS
 from p2pledger.wallet.consents import ConsentCard
 
 _ACT_CODE = "http://terminology.hl7.org/CodeSystem/v3-ActCode"

@@ -8,10 +8,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from p2pledger.fhir.code_tables import tag_labels
-from p2pledger.fhir.directory_types import DIRECTORY
-from p2pledger.fhir.sensitivity import has_only_unknown_labels
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
@@ -25,7 +21,11 @@ from p2pledger.gateway.upstream.charts import place, read_if_exists, search_type
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.gateway.upstream.ownership import mentioned_patients, refers_to_a_chart, refers_to_a_visit
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.code_tables import tag_labels
+from p2pledger.health.fhir.directory_types import DIRECTORY
+from p2pledger.health.fhir.sensitivity import has_only_unknown_labels
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import RequestError
 
 _PRESCRIPTIONS = ("MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration")
 UNKNOWN_LABELS = "Some results are withheld, because they have security labels that the gateway does not know."

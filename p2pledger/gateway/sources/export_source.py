@@ -13,7 +13,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import fault_of
 from p2pledger.gateway.export_terms import ExportCriteria
-from p2pledger.http.memory import separate_account
+from p2pledger.service.http.memory import separate_account
 
 T = TypeVar("T")
 NO_PATIENT = ""

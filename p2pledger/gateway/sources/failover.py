@@ -1,7 +1,7 @@
 """Keep reaching a custodian while one of its vault services is down.
 
 A request goes first to the custodian's own services, which share their state and can answer anything. If none of them
-answers, a reader's request goes to the custodian's failover replica (`custodian/service/failover.py`).
+answers, a reader's request goes to the custodian's failover replica (`custodian/failover/failover.py`).
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -16,11 +16,11 @@ from p2pledger.gateway.time_limits import RECORD_S, fail_after_limit, wait_while
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import ListChanged, ListCosigned
-from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.vault.search_wire import AskListProgress, FilterRecords, ListProgressReply, SearchRequest
-from p2pledger.vault.wire import Answer, AskStandIn, Question, ReaderQuestion
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.custodian_wire import ListChanged, ListCosigned
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.records.wire.search_wire import AskListProgress, FilterRecords, ListProgressReply, SearchRequest
+from p2pledger.records.wire.wire import Answer, AskStandIn, Question, ReaderQuestion
 
 R = TypeVar("R", bound=Answer)
 NEXT_SERVICE_S = 1.0

@@ -10,18 +10,9 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
-from p2pledger.audit.access_details import by_access, for_patient, latest
-from p2pledger.audit.accounting import ProvenLog, account
-from p2pledger.audit.balp import audit_events
-from p2pledger.audit.balp_details import detail_event
-from p2pledger.audit.disclosures import AccessStatement, DescribedLine, LogContext, named
-from p2pledger.audit.gaps import loss_sentences, lost_detail_sentences
-from p2pledger.audit.readers import roles_of
-from p2pledger.audit.report import to_html
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.verify import VerifiedLog
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.access_log import log_with_gaps
 from p2pledger.gateway.disclosure.gate import Page
@@ -33,10 +24,19 @@ from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Slice
 from p2pledger.gateway.sources.consent_resources import consent_resources
-from p2pledger.http.errors import RequestError
-from p2pledger.i18n import ENGLISH
-from p2pledger.vault.custodian_wire import ProposedConsent
-from p2pledger.vault.details_wire import AccessDetail
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.i18n import ENGLISH
+from p2pledger.records.audit.access_details import by_access, for_patient, latest
+from p2pledger.records.audit.accounting import ProvenLog, account
+from p2pledger.records.audit.balp import audit_events
+from p2pledger.records.audit.balp_details import detail_event
+from p2pledger.records.audit.disclosures import AccessStatement, DescribedLine, LogContext, named
+from p2pledger.records.audit.gaps import loss_sentences, lost_detail_sentences
+from p2pledger.records.audit.readers import roles_of
+from p2pledger.records.audit.report import to_html
+from p2pledger.records.wire.custodian_wire import ProposedConsent
+from p2pledger.records.wire.details_wire import AccessDetail
+from p2pledger.service.http.errors import RequestError
 
 
 @dataclass(frozen=True, slots=True)

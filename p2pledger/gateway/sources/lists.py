@@ -11,9 +11,6 @@ from typing import TypeAlias
 
 from msgspec import structs
 
-from p2pledger.fhir.directory_types import EQUIPMENT
-from p2pledger.fhir.editing import edited
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
@@ -33,7 +30,10 @@ from p2pledger.gateway.sources.withheld import (
 from p2pledger.gateway.upstream.charts import ChartRecord, place, search_type
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.health.consent.purposes import covers
-from p2pledger.http.errors import TOO_MANY, RequestError
+from p2pledger.health.fhir.directory_types import EQUIPMENT
+from p2pledger.health.fhir.editing import edited
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import TOO_MANY, RequestError
 
 Wanted: TypeAlias = Callable[[ExtractedResource], bool]
 """A condition that the server cannot evaluate. It is applied to the server's results before any consent is."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.hints import Hint, Hints, HintTable
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 _LIFETIME_S = 12 * 3600
 _RECENT_CHARTS_MAX = 16

@@ -13,9 +13,6 @@ from functools import partial
 
 import trio
 
-from p2pledger.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
-from p2pledger.fhir.search.ranking import Ranking
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
@@ -34,7 +31,10 @@ from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.same_ids import different_records, is_one_party, several_records
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.vault import VaultReader
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
+from p2pledger.health.fhir.search.ranking import Ranking
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import RequestError
 
 
 @dataclass(frozen=True, slots=True)

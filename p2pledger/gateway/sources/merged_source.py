@@ -8,8 +8,6 @@ from hashlib import sha256
 import structlog
 import trio
 
-from p2pledger.fhir.search.ranking import Rank
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.break_glass import is_refusal
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
@@ -25,8 +23,10 @@ from p2pledger.gateway.sources.remote import DOUBTFUL
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.sources.table_links import UNCOMPARED, TableLinks
 from p2pledger.gateway.time_budgets import waiting_for
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.search.ranking import Rank
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.service.http.errors import Fault, RequestError
 
 _REFUSED = "The ledger or a vault service refuses this request."
 _log = structlog.get_logger()

@@ -12,10 +12,7 @@ from typing import NoReturn, TypeVar
 
 import trio
 
-from p2pledger.custodian.service.patient_index import identifiers_in
-from p2pledger.fhir.directory_types import DIRECTORY, EQUIPMENT
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.custodian.patients.index import identifiers_in
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import Authoriser, Verdict
 from p2pledger.gateway.disclosure.break_glass import refusal_by_merge
@@ -51,8 +48,11 @@ from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, Upst
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
 from p2pledger.gateway.upstream.notices import ONLY_LATEST
-from p2pledger.http.errors import TOO_MANY, RequestError
-from p2pledger.http.memory import released_on_failure, separate_account
+from p2pledger.health.fhir.directory_types import DIRECTORY, EQUIPMENT
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import TOO_MANY, RequestError
+from p2pledger.service.http.memory import released_on_failure, separate_account
 
 _LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
 """The types whose records need not name their patient, and are found through the records that refer to them."""

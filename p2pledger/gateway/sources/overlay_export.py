@@ -15,8 +15,6 @@ from typing import Any
 from msgspec import structs
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.fhir.directory_types import DIRECTORY
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -34,7 +32,9 @@ from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult
 from p2pledger.gateway.upstream.notices import failures_among
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.directory_types import DIRECTORY
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 _BATCH_RECORDS, _BATCH_BYTES = 2_000, 8 * 1024 * 1024
 """A chart is decided on in batches of about this size. Each is one entry in the patient's log."""

@@ -14,8 +14,6 @@ from typing import TypeAlias, TypeVar
 
 import msgspec
 
-from p2pledger.fhir.search.latest import Codes, codes_of, latest_of_each, time_of
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.hints import Hints, HintTable, Key
@@ -27,8 +25,10 @@ from p2pledger.gateway.upstream.charts import is_by_target, search_chart
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.recent_results import recent_part
 from p2pledger.gateway.upstream.scans import Bookmark, OrderedScan, Scan
-from p2pledger.http.errors import TOO_MANY, RequestError
-from p2pledger.http.memory import reserve, separate_account
+from p2pledger.health.fhir.search.latest import Codes, codes_of, latest_of_each, time_of
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import TOO_MANY, RequestError
+from p2pledger.service.http.memory import reserve, separate_account
 
 R = TypeVar("R", bound=Result)
 _BOOKMARKS = HintTable("page bookmarks", PAGE_LINK_S, texts_max=10_000, is_constant=True)

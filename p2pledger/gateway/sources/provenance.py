@@ -4,7 +4,7 @@ import json
 from collections.abc import Mapping
 
 from p2pledger.client.times import instant
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.spans import ExtractedResource
 
 ORGANISATION = "urn:p2pledger:organisation"
 _PARTICIPANT = "http://terminology.hl7.org/CodeSystem/provenance-participant-type"

@@ -17,9 +17,6 @@ import trio
 from cachetools import TTLCache
 from msgspec.structs import replace
 
-from p2pledger.fhir.directory_types import CORE_DIRECTORY
-from p2pledger.fhir.inheritance import sources
-from p2pledger.fhir.spans import REMARK, ExtractedResource, LeftOut, read
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
 from p2pledger.gateway.disclosure.break_glass import refusal
@@ -49,8 +46,13 @@ from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.federation_wire import (
+from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
+from p2pledger.health.fhir.inheritance import sources
+from p2pledger.health.fhir.spans import REMARK, ExtractedResource, LeftOut, read
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import Bytes16, Millis
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.federation_wire import (
     PARAMETERS_MAX,
     TEXT_MAX,
     THE_PATIENT,
@@ -65,8 +67,6 @@ from p2pledger.http.federation_wire import (
     RecordsRequest,
     listed_name,
 )
-from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.ids import Bytes16, Millis
 
 DOUBTFUL = Fault(
     409,

@@ -7,13 +7,13 @@ with the same id in different charts. Only records that the reader may see count
 import json
 from collections.abc import Collection, Iterable, Sequence
 
-from p2pledger.fhir.identity import is_globally_unique, is_server
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.files.binary import BinaryFile, compute
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.sources.vault_files import unique_file_id
 from p2pledger.gateway.sources.vault_sessions import Readable
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.identity import is_globally_unique, is_server
+from p2pledger.service.http.errors import Fault, RequestError
 
 PARTIES = ("Location", "Organization", "Practitioner", "PractitionerRole")
 """The directory types in a chart, except Medication: a difference between two copies of a drug can harm a patient."""

@@ -17,7 +17,6 @@ import trio
 from cachetools import TTLCache
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import requester_of
@@ -26,11 +25,12 @@ from p2pledger.gateway.federation.exchange import Exchange, OldRelease
 from p2pledger.gateway.people.expiring_cache import ExpiringCache
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.remote import DOUBTFUL, RemoteGatewayReader
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import FindPatient
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.ids import Bytes16, Millis
-from p2pledger.vault.discovery_wire import ChartFound, ConfirmChart, FindChart, SharedIdentity
+from p2pledger.records.wire.discovery_wire import ChartFound, ConfirmChart, FindChart, SharedIdentity
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.federation_wire import FindPatient
 
 Outcome = Literal["found", "none", "doubtful", "unsupported", "undated"]
 UNCOMPARED = "The birth dates could not be compared. Check that the other source's records are this patient's."

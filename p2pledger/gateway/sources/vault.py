@@ -13,12 +13,6 @@ import trio
 from msgspec import structs
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.fhir.compartments import RELATED_CLASSES
-from p2pledger.fhir.identity import is_globally_unique
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.meta import with_meta
-from p2pledger.fhir.search.ranking import date_text
-from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.break_glass import refusal, refusal_by_merge
 from p2pledger.gateway.disclosure.gate import Page
@@ -76,12 +70,18 @@ from p2pledger.gateway.sources.vault_sessions import (
 from p2pledger.gateway.time_budgets import waiting_for
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT
 from p2pledger.health.consent import proxies
+from p2pledger.health.fhir.compartments import RELATED_CLASSES
+from p2pledger.health.fhir.identity import is_globally_unique
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.meta import with_meta
+from p2pledger.health.fhir.search.ranking import date_text
+from p2pledger.health.fhir.spans import ExtractedResource, read
 from p2pledger.health.records.commitments import FHIR_JSON
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.records.lost_labels import dump
 from p2pledger.records.reader import OpenedRecord
 from p2pledger.records.staff_access import SESSION_MS
+from p2pledger.service.http.errors import Fault, RequestError
 
 T = TypeVar("T")
 _FROM_A_COPY = "may come from a copy, which can lack the newest, and withholds any that a restriction might cover"

@@ -10,7 +10,7 @@ from p2pledger.gateway.errors import NEEDS_PATIENT
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.sources.export_source import NO_PATIENT, Cohort, ExportLine, ExportTask
 from p2pledger.gateway.sources.vault import VaultReader
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 
 @dataclass(frozen=True, slots=True)

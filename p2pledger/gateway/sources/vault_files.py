@@ -12,23 +12,23 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from p2pledger.fhir.attachments import FileLinks, file_addresses, whole_file_id
-from p2pledger.fhir.cda import ClinicalDocument, read_cda
-from p2pledger.fhir.editing import parsed
-from p2pledger.fhir.file_contents import part_ids
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.spans import ExtractedResource, Resource
-from p2pledger.fhir.subjects import attached_to
-from p2pledger.fhir.xml_text import looks_like_xml
 from p2pledger.gateway.files.binary import BinaryFile, content_of
 from p2pledger.gateway.files.content import FileContent, FileSpace, Scratch
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
+from p2pledger.health.fhir.attachments import FileLinks, file_addresses, whole_file_id
+from p2pledger.health.fhir.cda import ClinicalDocument, read_cda
+from p2pledger.health.fhir.editing import parsed
+from p2pledger.health.fhir.file_contents import part_ids
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.resources import local_id
+from p2pledger.health.fhir.spans import ExtractedResource, Resource
+from p2pledger.health.fhir.subjects import attached_to
+from p2pledger.health.fhir.xml_text import looks_like_xml
 from p2pledger.health.records.commitments import FHIR_JSON
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.reader import OpenedRecord
-from p2pledger.vault.custodian_wire import AllowedRecord
+from p2pledger.records.wire.custodian_wire import AllowedRecord
+from p2pledger.service.http.errors import Fault, RequestError
 
 STORED_FILE = "stored file"
 """The `place` of a DocumentReference that the gateway has written for a file."""

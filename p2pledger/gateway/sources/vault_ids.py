@@ -2,7 +2,7 @@
 
 Charts that came from different servers can use the same id. A request can name its chart with `?patient=ID`. Otherwise
 the reader's hints and open charts say where to look, but not what she means, since the id may come from an old link or
-from a colleague. So the custodians are asked whether another chart uses the id (`custodian/service/record_ids.py`), and
+from a colleague. So the custodians are asked whether another chart uses the id (`custodian/reads/record_ids.py`), and
 the gateway remembers each id that one does. If a custodian cannot tell, an id is served only if it is not among those,
 and the reader has met it in exactly one chart. That is still a guess, and so is an id that she has not met: it may
 be a reference to a record that her patient's chart lacks. So a guess never leaves the patient whom she last asked for.
@@ -21,12 +21,6 @@ from urllib.parse import quote, unquote
 import trio
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.fhir.directory_types import CORE_DIRECTORY
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.identity import is_globally_unique
-from p2pledger.fhir.resources import objects_in
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_STORE, NOT_FOUND
@@ -34,10 +28,16 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.references import target_of
 from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.vault_sessions import Readable, VaultSessions, version_id
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.identity import is_globally_unique
+from p2pledger.health.fhir.resources import objects_in
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import subjects_of
 from p2pledger.primitives.errors import PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.vault.custodian_wire import RECORD_NAMES_MAX, AllowedRecord, FindSharedIds, ListAllowed
+from p2pledger.records.wire.custodian_wire import RECORD_NAMES_MAX, AllowedRecord, FindSharedIds, ListAllowed
+from p2pledger.service.http.errors import Fault, RequestError
 
 _NAME_THE_CHART = "Add ?patient=ID to this URL, or search with patient and _id."
 _AMBIGUOUS = Fault(409, "multiple-matches", f"This id does not say which chart is meant. {_NAME_THE_CHART}")

@@ -10,16 +10,16 @@ from dataclasses import replace
 import msgspec
 from cachetools import TTLCache
 
-from p2pledger.fhir.clinical.elements import text
-from p2pledger.fhir.identity import is_server_id
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_sessions import Readable, VaultUnreachable, substitute_id
+from p2pledger.health.fhir.clinical.elements import text
+from p2pledger.health.fhir.identity import is_server_id
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.reader import OpenedRecord
-from p2pledger.vault.custodian_wire import ListCosigned, SummaryPageReply
-from p2pledger.vault.summary_wire import WINDOW_RECORDS_MAX, ListSummaryPage, RecordOrigin, RecordWindow
+from p2pledger.records.wire.custodian_wire import ListCosigned, SummaryPageReply
+from p2pledger.records.wire.summary_wire import WINDOW_RECORDS_MAX, ListSummaryPage, RecordOrigin, RecordWindow
 
 _ELEMENTS = {
     **dict.fromkeys(("MedicationRequest", "MedicationStatement"), "medicationReference"),

@@ -11,7 +11,6 @@ from itertools import islice
 
 import trio
 
-from p2pledger.fhir.search.ranking import Rank, Ranking, clinical_rank
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Opened, Page, Unopened
 from p2pledger.gateway.disclosure.grants import Grant, GrantedRecord
@@ -23,11 +22,12 @@ from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.sources.vault_sessions import Readable
 from p2pledger.gateway.time_limits import RECORD_S, allow_time_for
+from p2pledger.health.fhir.search.ranking import Rank, Ranking, clinical_rank
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import reserve
 from p2pledger.primitives.errors import PeerFault, Rejected, Unavailable
-from p2pledger.vault.search_wire import FILTER_TEXT_MAX, FILTERS_MAX, FilterRecords, MatchesReply, RecordFilter
+from p2pledger.records.wire.search_wire import FILTER_TEXT_MAX, FILTERS_MAX, FilterRecords, MatchesReply, RecordFilter
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.memory import reserve
 
 _OPENED_MAX = 1_000
 """The most records that one search may decrypt in order to filter or sort them."""

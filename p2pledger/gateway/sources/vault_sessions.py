@@ -18,7 +18,6 @@ from p2pledger.client.access_marks import gateway_access_id, needs_no_keys
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.shares import HolderChoice
 from p2pledger.custodian.client import ChartListing, CustodianClient, RequestableRecords
-from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.leases.lease import NO_VERDICT
 from p2pledger.gateway.disclosure.ledgers import Ledgers
@@ -27,9 +26,9 @@ from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
 from p2pledger.gateway.time_limits import ExtraTimeLock, allow_time_for
+from p2pledger.health.fhir.compartments import RELATED_CLASSES
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
@@ -42,8 +41,9 @@ from p2pledger.records.request_scope import needed
 from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.vault.custodian_wire import AllowedRecord, DoubtsReply
-from p2pledger.vault.search_wire import FetchWithKeys
+from p2pledger.records.wire.custodian_wire import AllowedRecord, DoubtsReply
+from p2pledger.records.wire.search_wire import FetchWithKeys
+from p2pledger.service.http.errors import RequestError
 
 _SESSIONS_MAX = 1_024
 _LISTED_MAX = 400_000

@@ -6,12 +6,12 @@ somebody whose share of the record is hidden: `Appointment?patient=A&actor=Patie
 
 from collections.abc import Collection, Iterable
 
-from p2pledger.fhir.directory_types import DIRECTORY
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import targets_in
 from p2pledger.gateway.upstream.ownership import ADMINISTRATIVE
+from p2pledger.health.fhir.directory_types import DIRECTORY
+from p2pledger.health.fhir.spans import ExtractedResource
 
 SHARED_WITHHELD = "Some results are withheld, because they are also about a patient for whom you may not see them."
 UNIDENTIFIED_WITHHELD = "Some results are withheld, because they may be about a patient whom they do not identify."

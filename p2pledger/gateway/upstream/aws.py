@@ -16,8 +16,8 @@ from botocore.session import Session
 
 from p2pledger.gateway.config import AwsSection
 from p2pledger.gateway.upstream.renewal import Renewal
-from p2pledger.http.outgoing import Outgoing
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.outgoing import Outgoing
 
 _SERVICE = "healthlake"
 _HOST = re.compile(r"(?:^|\.)healthlake(?:-fips)?\.([a-z]+(?:-[a-z]+)+-\d+)\.")

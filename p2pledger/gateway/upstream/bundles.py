@@ -14,12 +14,12 @@ from typing import Any, TypeVar
 
 import trio
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.search.definitions import patient_filter
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
-from p2pledger.http.errors import RequestError
-from p2pledger.http.memory import reserve, separate_account
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.memory import reserve, separate_account
 
 T = TypeVar("T")
 K = TypeVar("K")

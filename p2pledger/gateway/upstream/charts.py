@@ -11,9 +11,6 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from p2pledger.fhir.clinical.alerts import is_directive
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import UNKNOWN
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.errors import NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.search.matching import LocalSearch
@@ -21,8 +18,11 @@ from p2pledger.gateway.search.paging import Parameters, Result
 from p2pledger.gateway.search.references import Name, comma_lists, name_of, short_searches
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.ownership import anchors, needs_no_patient, patients_of, reached
-from p2pledger.http.errors import TOO_MANY, Fault, RequestError
+from p2pledger.health.fhir.clinical.alerts import is_directive
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import UNKNOWN
 from p2pledger.primitives.codec import Value
+from p2pledger.service.http.errors import TOO_MANY, Fault, RequestError
 
 R = TypeVar("R", bound=Result)
 _DEPTH_MAX = 3

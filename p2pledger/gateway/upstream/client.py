@@ -23,8 +23,6 @@ import trio
 from cachetools import LRUCache, TTLCache
 from msgspec import structs
 
-from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut
-from p2pledger.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.search.definitions import patient_filter, values_at
@@ -43,10 +41,12 @@ from p2pledger.gateway.upstream.searches import BY_LAST_UPDATED, UpstreamSearch
 from p2pledger.gateway.upstream.stay_searches import refuse_by_absence, with_filters
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
 from p2pledger.gateway.urls import url_below
-from p2pledger.http.client import get_with_headers
-from p2pledger.http.errors import FHIR_JSON, TOO_MANY, Fault, RequestError
+from p2pledger.health.fhir.spans import BundleEnd, ExtractedResource, LeftOut
+from p2pledger.health.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.client import get_with_headers
+from p2pledger.service.http.errors import FHIR_JSON, TOO_MANY, Fault, RequestError
 
 SEARCH_REFUSED = Fault(
     400,

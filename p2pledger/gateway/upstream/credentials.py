@@ -30,10 +30,10 @@ from p2pledger.extras import how_to_install
 from p2pledger.gateway.config import OAuthSection, OverlaySection
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.upstream.renewal import Renewal
-from p2pledger.http.client import post
-from p2pledger.http.errors import RequestError
-from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.client import post
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.outgoing import NO_SETTINGS, Outgoing
 
 _FILE_S = 5.0
 """How soon a rewritten token file is noticed even without a 401."""

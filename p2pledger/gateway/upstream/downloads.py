@@ -12,19 +12,19 @@ from urllib.parse import quote, urljoin
 
 import httpx2
 
-from p2pledger.fhir.file_contents import Findings, examine_start
-from p2pledger.fhir.spans import ExtractedResource, Resource, read
 from p2pledger.gateway.errors import NO_UPSTREAM, WRONG_PATIENT
 from p2pledger.gateway.files.binary import BinaryFile, content_of, described, findings_of
 from p2pledger.gateway.files.content import PREPARATION_S, FileTooLarge, Scratch
 from p2pledger.gateway.files.large_json import FileSplitter
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import CONSISTENT, REDIRECTS, REDIRECTS_MAX, Upstream, upstream_fault
-from p2pledger.http.errors import FHIR_JSON, RequestError
-from p2pledger.http.routing import advice_for
-from p2pledger.http.transport import WAIT_S
+from p2pledger.health.fhir.file_contents import Findings, examine_start
+from p2pledger.health.fhir.spans import ExtractedResource, Resource, read
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
+from p2pledger.service.http.errors import FHIR_JSON, RequestError
+from p2pledger.service.http.routing import advice_for
+from p2pledger.service.http.transport import WAIT_S
 
 _HEADERS = {"Accept": FHIR_JSON, "Accept-Encoding": "identity", "Cache-Control": "no-cache", **CONSISTENT}
 _RESOURCE_BYTES_MAX = 1024 * 1024

@@ -11,17 +11,17 @@ from dataclasses import dataclass, replace
 
 import trio
 
-from p2pledger.fhir.attachments import REPORTS, WITH_FILES
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.r4 import OVERLAY, supports_search
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.references import binaries_in, name_of, target_of
 from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import separate_account
+from p2pledger.health.fhir.attachments import REPORTS, WITH_FILES
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.memory import separate_account
 
 _SEARCHES_AT_ONCE = 4
 _UNCHECKED = Fault(

@@ -17,9 +17,9 @@ from google.oauth2 import service_account
 from p2pledger.gateway.config import GoogleSection
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.upstream.renewal import Renewal
-from p2pledger.http.errors import RequestError
-from p2pledger.http.routing import advice_for
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.routing import advice_for
 
 _SCOPES = ("https://www.googleapis.com/auth/cloud-platform",)
 _LIFETIME_S = 300.0

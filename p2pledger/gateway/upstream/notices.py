@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from p2pledger.fhir.code_tables import codings
 from p2pledger.gateway.search.definitions import values_at
+from p2pledger.health.fhir.code_tables import codings
 
 WITHHELD = "The upstream server gives a standing notice that it may withhold some records from the gateway."
 BY_CATEGORY = "The upstream server lists some types only by category, so records in other categories may be missing."

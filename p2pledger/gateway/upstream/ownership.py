@@ -8,14 +8,14 @@ directory's only if it is known to concern no patient. `charts.place` fetches wh
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-from p2pledger.fhir.directory_types import DIRECTORY, EQUIPMENT
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import ABOUT, UNKNOWN, USUALLY
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import Name, addresses_in, referred_to, target_of
 from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.health.fhir.directory_types import DIRECTORY, EQUIPMENT
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import ABOUT, UNKNOWN, USUALLY
 
 ADMINISTRATIVE = frozenset(
     {*EQUIPMENT, "Appointment", "CareTeam", "Group", "List", "SupplyDelivery", "SupplyRequest", "Task"}

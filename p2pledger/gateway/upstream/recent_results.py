@@ -10,11 +10,11 @@ from datetime import date, timedelta
 from functools import partial
 from math import inf
 
-from p2pledger.fhir.search.latest import codes_of, time_of
 from p2pledger.gateway.search.references import any_of
 from p2pledger.gateway.upstream.client import ResultPage
 from p2pledger.gateway.upstream.scans import Scan
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.search.latest import codes_of, time_of
+from p2pledger.service.http.errors import RequestError
 
 _ZONE_MARGIN = timedelta(days=2)
 """The server may read a day in any time zone, both in a search and in a record."""

@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 
 from cachetools import LRUCache
 
-from p2pledger.fhir.spans import (
+from p2pledger.health.fhir.spans import (
     BundleEnd,
     ExtractedResource,
     FileItem,

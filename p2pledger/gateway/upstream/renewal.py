@@ -8,9 +8,9 @@ import structlog
 import trio
 
 from p2pledger.gateway.errors import NO_UPSTREAM
-from p2pledger.http.errors import RequestError
-from p2pledger.http.turns import Turn
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.turns import Turn
 
 _RETRY_S = 5.0
 """The pause after a failure or a 401, so that wrong credentials do not flood the token endpoint."""

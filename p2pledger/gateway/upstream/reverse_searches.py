@@ -12,7 +12,7 @@ import trio
 from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter
 from p2pledger.gateway.search.references import targets_in
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 _UNUSED_ID = "00000000-0000-4000-8000-000000000000"
 _SAMPLE = 20

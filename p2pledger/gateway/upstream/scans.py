@@ -7,8 +7,6 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from typing import TypeAlias
 
-from p2pledger.fhir.search.ranking import Ranking
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter
 from p2pledger.gateway.search.matching import LocalSearch
@@ -25,9 +23,11 @@ from p2pledger.gateway.upstream.client import (
 )
 from p2pledger.gateway.upstream.searches import UpstreamSearch
 from p2pledger.gateway.upstream.stay_searches import with_filters
-from p2pledger.http.errors import RequestError
-from p2pledger.http.memory import require_room, separate_account
+from p2pledger.health.fhir.search.ranking import Ranking
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.memory import require_room, separate_account
 
 Choose: TypeAlias = Callable[[list[ExtractedResource]], list[ExtractedResource]]
 """Returns those of some records that are worth keeping."""

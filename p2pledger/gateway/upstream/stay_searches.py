@@ -5,10 +5,10 @@ The server searches whole stays. Each result carries the filters that found it, 
 
 from collections.abc import Sequence
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 _FILTERS = "p2pledger:filters"
 _UNAFFECTED = frozenset(

@@ -10,13 +10,13 @@ from typing import Any
 
 import msgspec
 
-from p2pledger.fhir.authorship import PATIENT_REPORTED
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.stored import MALFORMED
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.authorship import PATIENT_REPORTED
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import Fault, RequestError
 
 _WRITER = "urn:p2pledger:writer"
 _BY_PATIENT, _BY_STAFF = {"system": _WRITER, "code": "patient"}, {"system": _WRITER, "code": "staff"}

@@ -5,7 +5,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.sources.same_ids import SeveralRecords
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.writes.stored import ETAG, VERSION_CONFLICT
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 
 async def read_changed(records: RecordSource, query: RecordQuery, name: tuple[str, str], tag: str | None) -> Page:

@@ -16,10 +16,6 @@ from uuid import uuid4
 import msgspec
 import trio
 
-from p2pledger.fhir.editing import editable
-from p2pledger.fhir.resources import local_id, objects_in
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -47,8 +43,12 @@ from p2pledger.gateway.writes.stored import (
     parse_resource,
 )
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.store.locks import Locks
+from p2pledger.health.fhir.editing import editable
+from p2pledger.health.fhir.resources import local_id, objects_in
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import subjects_of
+from p2pledger.service.database.locks import Locks
+from p2pledger.service.http.errors import Fault, RequestError
 
 A = TypeVar("A")
 T = TypeVar("T")

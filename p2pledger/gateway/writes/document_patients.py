@@ -3,16 +3,16 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from p2pledger.fhir.file_contents import patients_in
-from p2pledger.fhir.patient_identity import PatientIdentity
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.files.binary import Files
 from p2pledger.gateway.search.references import binaries_in
 from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.writes.documents import OTHER_PERSON
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.file_contents import patients_in
+from p2pledger.health.fhir.patient_identity import PatientIdentity
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import RequestError
 
 
 @dataclass(frozen=True, slots=True)

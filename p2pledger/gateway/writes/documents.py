@@ -13,19 +13,19 @@ from uuid import NAMESPACE_URL, uuid5
 
 import msgspec
 
-from p2pledger.fhir.editing import editable
-from p2pledger.fhir.inheritance import links
-from p2pledger.fhir.resources import objects_in
-from p2pledger.fhir.spans import ExtractedResource, Resource
-from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.files.binary import BinaryFile, Files, compute, content_of
 from p2pledger.gateway.files.content import FileContent, Scratch
 from p2pledger.gateway.files.large_json import new_token
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, plain_names
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
+from p2pledger.health.fhir.editing import editable
+from p2pledger.health.fhir.inheritance import links
+from p2pledger.health.fhir.resources import objects_in
+from p2pledger.health.fhir.spans import ExtractedResource, Resource
+from p2pledger.health.fhir.subjects import subjects_of
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.errors import FHIR_JSON, Fault, RequestError
 
 _Json: TypeAlias = dict[str, Any]
 NOT_IN_A_BINARY = Fault(

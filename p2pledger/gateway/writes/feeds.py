@@ -4,9 +4,9 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from p2pledger.gateway.hints import Hints, HintTable
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
-from p2pledger.store.checks import StoreFinding
+from p2pledger.service.database.checks import StoreFinding
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 
 _WRITERS = HintTable("writing programs", 30 * 24 * 3600, texts_max=10_000, is_constant=True)
 

@@ -11,12 +11,12 @@ from typing import Any
 import trio
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.code_tables import judge, tag_labels
-from p2pledger.fhir.file_contents import findings_in
-from p2pledger.fhir.resources import objects_in
-from p2pledger.fhir.sensitivity import has_only_unknown_labels
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.files.binary import NO_FILES, Files
+from p2pledger.health.fhir.code_tables import judge, tag_labels
+from p2pledger.health.fhir.file_contents import findings_in
+from p2pledger.health.fhir.resources import objects_in
+from p2pledger.health.fhir.sensitivity import has_only_unknown_labels
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import Unavailable
 
 

@@ -1,12 +1,12 @@
 """Keep an update from removing labels that its writer did not mean to remove."""
 
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.kept_protection import keep_labels
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.stored import MALFORMED, meta_version
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.kept_protection import keep_labels
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.errors import Fault, RequestError
 
 _SUBSET = Fault(
     422,

@@ -6,14 +6,14 @@ record alone: one without any label, of its own or inherited, has none to pass o
 
 from dataclasses import dataclass
 
-from p2pledger.fhir.inheritance import RecordLinks
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.config import DeleteSection
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_SCOPE, NO_UPSTREAM
 from p2pledger.gateway.search.references import binaries_in
 from p2pledger.gateway.sources.overlay import OverlayReader
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 _INSTEAD = "Set its status to entered-in-error instead."
 _NOT_STAFF = Fault(403, "forbidden", "Only staff can delete a record, and only one that is about a single patient.")

@@ -8,9 +8,6 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import ClassVar
 
-from p2pledger.fhir.directory_types import DIRECTORY
-from p2pledger.fhir.inheritance import identifiers_of, links
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import DENIED, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.search.definitions import values_at
@@ -20,7 +17,10 @@ from p2pledger.gateway.upstream.charts import fetch_by_id
 from p2pledger.gateway.upstream.client import UpstreamResult
 from p2pledger.gateway.writes.stored import BAD_REFERENCE
 from p2pledger.gateway.writes.transaction_entries import directory_is_closed
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.directory_types import DIRECTORY
+from p2pledger.health.fhir.inheritance import identifiers_of, links
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 SHARED_THINGS = frozenset({"Device", "Schedule"})
 """The types of a chart that belong to the directory if they name no patient."""

@@ -4,9 +4,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import attached_to
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.files.uploader import is_uploaded_by, with_uploader, without_uploader
@@ -17,7 +14,10 @@ from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.writes.stored import BAD_REFERENCE
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import attached_to
+from p2pledger.service.http.errors import Fault, RequestError
 
 _NO_PATIENT = Fault(422, "invalid", "A file must belong to a patient's record. Put other content into its attachment.")
 

@@ -6,8 +6,6 @@ from dataclasses import dataclass, replace
 
 import structlog
 
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import UNKNOWN, subjects_inside
 from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
 from p2pledger.gateway.disclosure.break_glass import requester_for
 from p2pledger.gateway.disclosure.prediction import PatientChart
@@ -20,8 +18,10 @@ from p2pledger.gateway.people.merge_links import MERGE_LINKS
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import target_of
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import UNKNOWN, subjects_inside
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.service.http.errors import Fault, RequestError
 
 _NOBODY = bytes(16)
 """A dummy pid that no patient has, so only the default policy applies to it."""

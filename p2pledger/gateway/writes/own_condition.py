@@ -1,10 +1,10 @@
 """Compare a new record with the condition under which it is created."""
 
-from p2pledger.fhir.spans import Resource
 from p2pledger.gateway.search.definitions import PARAMETERS, values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.spans import Resource
+from p2pledger.service.http.errors import Fault, RequestError
 
 _LEFT_TO_THE_SERVER = ("_lastUpdated", "phonetic")
 

@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import trio
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -22,7 +21,8 @@ from p2pledger.gateway.writes.stored import (
     meta_version,
     parse_resource,
 )
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import Fault, RequestError
 
 _BAD_RESULT = Fault(400, "invalid", "A patch cannot change a record's id, or make it larger than 16 MiB.")
 

@@ -1,14 +1,14 @@
 """Keep an update in overlay mode from taking a record out of the patient's restrictions, whoever writes it."""
 
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.kept_protection import keep_restrictions, may_lift_restriction
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.authoriser import Authoriser
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.writes.stored import MALFORMED
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.kept_protection import keep_restrictions, may_lift_restriction
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.wholes import restricted, restricts_by_origin
+from p2pledger.service.http.errors import RequestError
 
 
 async def with_restrictions(

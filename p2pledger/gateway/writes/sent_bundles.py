@@ -6,9 +6,9 @@ from uuid import NAMESPACE_URL, uuid5
 
 import msgspec
 
-from p2pledger.fhir.resources import objects_in
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.resources import objects_in
 from p2pledger.primitives.codec import prepared
+from p2pledger.service.http.errors import Fault, RequestError
 
 ENTRIES_MAX = 1_000
 MALFORMED_BUNDLE = Fault(400, "invalid", f"The body is not a Bundle of 1 to {ENTRIES_MAX} supported requests.")

@@ -1,14 +1,14 @@
 """Prepare a declared source's update in overlay mode. It has not seen the stored record, so it lifts no protection."""
 
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.inheritance import links
-from p2pledger.fhir.kept_protection import keep_labels, keep_sensitivity, keep_visit
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.writes.stored import MALFORMED
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.inheritance import links
+from p2pledger.health.fhir.kept_protection import keep_labels, keep_sensitivity, keep_visit
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service.http.errors import RequestError
 
 
 async def with_protection(

@@ -5,15 +5,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, Protocol, TypeAlias
 
-from p2pledger.fhir.inheritance import sources
-from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_METHOD
 from p2pledger.gateway.files.binary import NO_FILES, Files
 from p2pledger.gateway.r4 import Interface
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.inheritance import sources
+from p2pledger.health.fhir.spans import ExtractedResource, read
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
+from p2pledger.service.http.errors import Fault, RequestError
 
 Method: TypeAlias = Literal["POST", "PUT", "PATCH", "DELETE"]
 RESOURCE_BYTES_MAX = 16 * 1024 * 1024

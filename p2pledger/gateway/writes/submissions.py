@@ -6,12 +6,6 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
-from p2pledger.fhir.document_ids import is_submission_set, unique_id
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.inheritance import identifiers_of
-from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.sensitivity import marks
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.files.binary import BinaryFile, Files, compute
 from p2pledger.gateway.search.definitions import values_at
@@ -22,7 +16,13 @@ from p2pledger.gateway.writes.conditions import with_targets
 from p2pledger.gateway.writes.documents import DUPLICATE_DOCUMENT, OTHER_CONTENT, replaced_documents
 from p2pledger.gateway.writes.stored import WriteRequest, parse_resource
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.document_ids import is_submission_set, unique_id
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.inheritance import identifiers_of
+from p2pledger.health.fhir.resources import local_id
+from p2pledger.health.fhir.sensitivity import marks
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import RequestError
 
 _MAY_DIFFER = frozenset({"id", "meta", "text", "date", "identifier", "securityLabel", "contained"})
 """What a sender makes anew for each attempt, or a server or the hospital changes afterwards."""

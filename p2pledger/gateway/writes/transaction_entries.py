@@ -6,8 +6,8 @@ from p2pledger.gateway.r4 import DELETABLE, MAINTAINABLE, Interaction, Interface
 from p2pledger.gateway.requests import require, unsupported, valid_id
 from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, SentEntry
 from p2pledger.gateway.writes.stored import Method, WriteRequest
-from p2pledger.http.auth.scopes import Permission
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.service.http.auth.scopes import Permission
+from p2pledger.service.http.errors import Fault, RequestError
 
 INTERACTIONS: Mapping[Method, Interaction] = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
 PERMISSIONS: Mapping[Method, Permission] = {"POST": "c", "PUT": "u", "PATCH": "u", "DELETE": "d"}

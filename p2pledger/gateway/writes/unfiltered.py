@@ -7,7 +7,6 @@ against them. For any other writer, they serve only to refuse a second copy or a
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
 from p2pledger.gateway.errors import NO_SERVICE, NO_UPSTREAM, NOT_FOUND
@@ -16,7 +15,8 @@ from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.charts import read_if_exists, search_chart, search_type
 from p2pledger.gateway.upstream.notices import failures_among
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import RequestError
 
 
 @dataclass(slots=True)

@@ -20,8 +20,8 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import CONSISTENT, Upstream, upstream_fault
 from p2pledger.gateway.writes.sent_bundles import EntryRequest
 from p2pledger.gateway.writes.stored import ETAG, VERSION_CONFLICT, Stored
-from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
-from p2pledger.http.transport import WAIT_S
+from p2pledger.service.http.errors import FHIR_JSON, Fault, RequestError
+from p2pledger.service.http.transport import WAIT_S
 
 _HEADERS = {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal", **CONSISTENT}
 _REPLY_BYTES_MAX = 64 * 1024 * 1024

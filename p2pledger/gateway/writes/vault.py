@@ -16,12 +16,6 @@ import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.fhir.editing import edited
-from p2pledger.fhir.identity import is_globally_unique
-from p2pledger.fhir.inheritance import identifiers_of, sources
-from p2pledger.fhir.kept_protection import is_same_content
-from p2pledger.fhir.spans import ExtractedResource, extract_bundle
-from p2pledger.fhir.subjects import subjects_inside, subjects_of
 from p2pledger.gateway.disclosure.grants import versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
@@ -64,15 +58,21 @@ from p2pledger.gateway.writes.stored import (
 from p2pledger.gateway.writes.transaction_entries import write_request
 from p2pledger.gateway.writes.vault_conditions import OLD_CUSTODIAN, VaultConditions
 from p2pledger.gateway.writes.vault_files import VaultUpload, fingerprint
+from p2pledger.health.fhir.editing import edited
+from p2pledger.health.fhir.identity import is_globally_unique
+from p2pledger.health.fhir.inheritance import identifiers_of, sources
+from p2pledger.health.fhir.kept_protection import is_same_content
+from p2pledger.health.fhir.spans import ExtractedResource, extract_bundle
+from p2pledger.health.fhir.subjects import subjects_inside, subjects_of
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.versions import RecordSupersede
-from p2pledger.http.auth.scopes import Permission
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.primitives.json_text import read_members
-from p2pledger.vault.custodian_wire import ABOUT_ANOTHER_PERSON, BAD_PATCH, SUBMITTED_BEFORE, PatchRecord
+from p2pledger.records.wire.custodian_wire import ABOUT_ANOTHER_PERSON, BAD_PATCH, SUBMITTED_BEFORE, PatchRecord
+from p2pledger.service.http.auth.scopes import Permission
+from p2pledger.service.http.errors import Fault, RequestError
 
 _TEMPORARY = re.compile(rb'"(urn:uuid:[0-9A-Za-z-]{1,64})"')
 T = TypeVar("T")

@@ -6,8 +6,6 @@ The vault service matches all records. As in `conditions`, only a declared sourc
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from p2pledger.fhir.editing import editable, edited
-from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
@@ -30,9 +28,11 @@ from p2pledger.gateway.writes.conditions import (
 )
 from p2pledger.gateway.writes.own_condition import not_met, require_met
 from p2pledger.gateway.writes.stored import MALFORMED, VERSION_CONFLICT, WriteRequest, meta_version, parse_resource
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.subjects import subjects_of
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.vault.custodian_wire import TakenRecord
+from p2pledger.records.wire.custodian_wire import TakenRecord
+from p2pledger.service.http.errors import Fault, RequestError
 
 OLD_CUSTODIAN = Fault(405, "not-supported", "This write needs a newer vault service, with the extra 'gateway'.")
 _BY_NUMBER = ("patient.identifier", "patient:identifier", "subject.identifier", "subject:identifier")

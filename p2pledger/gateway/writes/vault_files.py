@@ -12,14 +12,14 @@ from functools import partial
 from itertools import islice
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.fhir.file_contents import with_findings
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import attached_to
 from p2pledger.gateway.files.binary import Files, compute, with_files
 from p2pledger.gateway.files.content import CHUNK_BYTES, FileContent
 from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT
-from p2pledger.http.errors import RequestError
-from p2pledger.vault.custodian_wire import DATA_BYTES_MAX, FILE_PART_BYTES_MAX
+from p2pledger.health.fhir.file_contents import with_findings
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import attached_to
+from p2pledger.records.wire.custodian_wire import DATA_BYTES_MAX, FILE_PART_BYTES_MAX
+from p2pledger.service.http.errors import RequestError
 
 _CHUNKS_IN_PART = FILE_PART_BYTES_MAX // CHUNK_BYTES
 _ROOM = DATA_BYTES_MAX - 1024 * 1024

@@ -14,13 +14,13 @@ from p2pledger.health.key_release.policy import RecordOpening, label_of
 from p2pledger.health.records import batches, erasure
 from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef, check_record
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.key_release import ShareHolder
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.key_release import ShareHolder
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,14 +18,14 @@ from typing import TypeAlias
 
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposits import DepositAck, DepositKey, DepositTable, bits_of, indices_of
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.group import Random
+from p2pledger.health.threshold.one_time import OneTimeHolder
 from p2pledger.health.threshold_key.key_keeper import RESEND_MS, LogKeeperEvent, Send
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.group import Random
-from p2pledger.threshold.one_time import OneTimeHolder
 
 TABLES_REMEMBERED_MAX = 16
 

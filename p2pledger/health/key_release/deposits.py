@@ -23,15 +23,15 @@ from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Call, Contracts, Duty, Outcome
 from p2pledger.health import state_keys
 from p2pledger.health.records import batches as records
+from p2pledger.health.threshold.dkg import KeyList
+from p2pledger.health.threshold.encryption import is_box_key, is_canonical
+from p2pledger.health.threshold.one_time import OneTime
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Height, Millis, ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import KeyList
-from p2pledger.threshold.encryption import is_box_key, is_canonical
-from p2pledger.threshold.one_time import OneTime
 
 RecordBits: TypeAlias = Annotated[
     tuple[Annotated[int, Meta(ge=0, le=2**32 - 1)], ...],

@@ -31,6 +31,12 @@ from p2pledger.health.policies import judge
 from p2pledger.health.policies.hooks import Question
 from p2pledger.health.records import batches, versions
 from p2pledger.health.records.commitments import RecordProof, RecordRef, check_record, scope_commit
+from p2pledger.health.threshold import key_release
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.encryption import Sealer
+from p2pledger.health.threshold.group import Random
+from p2pledger.health.threshold.key_release import ShareHolder
+from p2pledger.health.threshold.one_time import ONE_TIME_BYTES_MAX, ONE_TIME_EPOCH, read_capsule
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
@@ -39,12 +45,6 @@ from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
-from p2pledger.threshold import key_release
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.encryption import Sealer
-from p2pledger.threshold.group import Random
-from p2pledger.threshold.key_release import ShareHolder
-from p2pledger.threshold.one_time import ONE_TIME_BYTES_MAX, ONE_TIME_EPOCH, read_capsule
 
 HEARTBEATS_MAX = 2
 """The greatest age of a validator's last block, in heartbeat intervals, at which it still releases key shares.

@@ -4,9 +4,9 @@ Validators release their shares of a probe to any member, without an access. Thi
 under the label that it was made for (I-4), and no record has a probe's label.
 """
 
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.key_release import AccessContext
 from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.key_release import AccessContext
 
 _NOBODY = Bytes16(bytes(16))
 

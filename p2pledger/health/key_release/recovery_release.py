@@ -15,6 +15,8 @@ from p2pledger.health.consent import proxies
 from p2pledger.health.identity import directory, guardian_state
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry, ReleaseRequest
+from p2pledger.health.threshold import key_release
+from p2pledger.health.threshold.capsule import CAPSULE_BYTES_MAX, Label
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record
@@ -22,8 +24,6 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, ChainId
 from p2pledger.state.view import StateView
-from p2pledger.threshold import key_release
-from p2pledger.threshold.capsule import CAPSULE_BYTES_MAX, Label
 
 _NO_BATCH = bytes(16)
 

@@ -14,6 +14,8 @@ from msgspec.structs import replace
 from p2pledger.chain.validators import Validator
 from p2pledger.health.key_release import deposit_usage, deposits
 from p2pledger.health.key_release.deposits import DepositTable
+from p2pledger.health.threshold.dkg import CeremonyId, KeyList, Phase
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import share_reports
 from p2pledger.health.threshold_key.contracts import ActiveKey
@@ -21,8 +23,6 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes32, NodeId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import CeremonyId, KeyList, Phase
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 
 SECRETS_MAX = 1_024
 """The most key shares, and the most deposit keys, that a node lists."""

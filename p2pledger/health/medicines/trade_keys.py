@@ -16,13 +16,13 @@ from msgspec import Meta
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import state_keys
 from p2pledger.health.identity import directory
+from p2pledger.health.threshold.group import Random
+from p2pledger.health.threshold.ring import KEYS_MAX, RingSignature, check_ring, ring_sign
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, ChainId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.group import Random
-from p2pledger.threshold.ring import KEYS_MAX, RingSignature, check_ring, ring_sign
 
 PERIOD_MS = 30 * 24 * 3600 * 1000
 KEYS_PER_PERIOD = 256

@@ -19,15 +19,15 @@ from p2pledger.chain.validators import faults
 from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Call, Contracts, Duty, Outcome
 from p2pledger.health import state_keys
+from p2pledger.health.threshold import dkg
+from p2pledger.health.threshold.dkg import Ceremony, CeremonyId, Deal, Index, Indices, KeyList, Phase
+from p2pledger.health.threshold.group import Summation, point_sum, total
+from p2pledger.health.threshold.long_term import ThresholdKey
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, decode_cached, encode
 from p2pledger.primitives.errors import Code, ProofError, Refused
 from p2pledger.primitives.ids import U64, Bytes32, Height, Millis, ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold import dkg
-from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Index, Indices, KeyList, Phase
-from p2pledger.threshold.group import Summation, point_sum, total
-from p2pledger.threshold.long_term import ThresholdKey
 
 
 class LtsInit(Duty, frozen=True, tag=40):

@@ -20,6 +20,7 @@ from p2pledger.execution.proposals import Proposal, SeatsChange
 from p2pledger.health import state_keys
 from p2pledger.health.identity.electorate import Organisations
 from p2pledger.health.key_release import lost_shares
+from p2pledger.health.threshold.dkg import CeremonyId, Phase
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import share_reports
 from p2pledger.health.threshold_key.contracts import ActiveKey, CeremonyMoved, LtsDeal, LtsJustify
@@ -29,7 +30,6 @@ from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import ValidatorId
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import CeremonyId, Phase
 
 PROOF_VALID_MS = 10 * 60_000
 """How long a proof of a share counts. A change can wait a week for a new machine, and a disk may die meanwhile."""

@@ -16,14 +16,14 @@ from dataclasses import dataclass
 
 from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Duty
+from p2pledger.health.threshold.dkg import Ceremony, CeremonyId, Phase
+from p2pledger.health.threshold.long_term import LongTermHolder
+from p2pledger.health.threshold.participant import Participant
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import share_reports
 from p2pledger.health.threshold_key.contracts import LtsActivate, LtsComplaint, LtsDeal, LtsInit, LtsJustify
 from p2pledger.primitives.ids import ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import Ceremony, CeremonyId, Phase
-from p2pledger.threshold.long_term import LongTermHolder
-from p2pledger.threshold.participant import Participant
 
 
 @dataclass(frozen=True, slots=True)

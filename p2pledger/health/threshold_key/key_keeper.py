@@ -28,6 +28,10 @@ from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Duty
 from p2pledger.health.key_release import release_receipts
 from p2pledger.health.key_release.release_receipts import ReleaseReceipt
+from p2pledger.health.threshold.dkg import Ceremony, CeremonyId, Phase
+from p2pledger.health.threshold.group import Random
+from p2pledger.health.threshold.long_term import LongTerm, LongTermHolder
+from p2pledger.health.threshold.participant import Participant
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import key_duties, share_reports
 from p2pledger.health.threshold_key.contracts import ActiveKey
@@ -37,10 +41,6 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import ProofError
 from p2pledger.primitives.ids import AccountKey, ChainId, NodeId, ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import Ceremony, CeremonyId, Phase
-from p2pledger.threshold.group import Random
-from p2pledger.threshold.long_term import LongTerm, LongTermHolder
-from p2pledger.threshold.participant import Participant
 
 STEP_MS = 500
 """The longest interval between calls to `step`. Ceremony phases can time out without a new block."""

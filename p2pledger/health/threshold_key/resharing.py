@@ -5,11 +5,11 @@ from msgspec.structs import replace
 from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import state_keys
+from p2pledger.health.threshold.dkg import Ceremony, Phase
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import CeremonyMoved, LtsDeal
 from p2pledger.primitives.codec import encode
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import Ceremony, Phase
 
 
 def deal(operation: LtsDeal, call: Call, state: StateView) -> Outcome:

@@ -3,14 +3,14 @@
 from collections.abc import Callable, Iterator
 
 from p2pledger.execution import epoch_configs, keys
+from p2pledger.health.threshold.group import Random
+from p2pledger.health.threshold.long_term import LongTermHolder
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import holder_rules, share_reports
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.health.threshold_key.share_reports import HeldShare, ReportedShare, ShareReport
 from p2pledger.primitives.ids import ChainId, Height, NodeId, ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.group import Random
-from p2pledger.threshold.long_term import LongTermHolder
 
 AGAIN_MS = 10_000
 """How long to wait before resending a report that has not appeared on the chain."""

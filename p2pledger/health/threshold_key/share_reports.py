@@ -14,6 +14,9 @@ from p2pledger.chain.validators import Validator
 from p2pledger.execution import epoch_configs, validator_set
 from p2pledger.execution.contract import Call, Duty, Outcome
 from p2pledger.health import state_keys
+from p2pledger.health.threshold.dkg import Index
+from p2pledger.health.threshold.long_term import LongTerm, ThresholdKey
+from p2pledger.health.threshold.proofs import EqualLogs
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.primitives import limits
@@ -22,9 +25,6 @@ from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
 from p2pledger.primitives.ids import U64, AccountKey, ChainId, Millis, NodeId, ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import Index
-from p2pledger.threshold.long_term import LongTerm, ThresholdKey
-from p2pledger.threshold.proofs import EqualLogs
 
 FROM_VERSION = 4
 

@@ -15,16 +15,16 @@ from p2pledger.consensus.journal import ClosedRecord, LockRecord, ViewRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.ports import PutJournal
 from p2pledger.execution.plain import PlainApplication
+from p2pledger.home.founding_files import bytes_of, fields_of
+from p2pledger.home.home import Home, RemoteConsensusKey
 from p2pledger.node.application import rules_of
-from p2pledger.node.genesis.files import bytes_of, fields_of
-from p2pledger.node.home.home import Home, RemoteConsensusKey
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.node.home.stores import closing_mark
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import BlockHash, ChainId, Epoch, Height, Signature, ValidatorId, View
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
 
 FORMAT = "p2pledger/closing/1"
 _CERTIFICATE_BYTES_MAX = 16 * 1024

@@ -25,25 +25,26 @@ from p2pledger.engine.executor import StateRows, genesis_flush
 from p2pledger.engine.lines.export import VerifiedLines
 from p2pledger.execution.contract import Rulebook
 from p2pledger.health.chain_recovery import UnreadableRecords, unreadable_after_recovery
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.home.config import load_config
+from p2pledger.home.files import sync_folder
+from p2pledger.home.home import Home, existing_home, load_founding, load_seed
+from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.layout import Layout
 from p2pledger.network.certificates import check_certificate as check_transport
 from p2pledger.node.application import load_rules, rules_of
 from p2pledger.node.chain_recovery import state_handover
 from p2pledger.node.chain_recovery.closing_statement import ClosingStatementFile
 from p2pledger.node.chain_recovery.old_chain import Blocks, OldChainResult, execute_old
-from p2pledger.node.config import load_config
 from p2pledger.node.genesis.ceremony import MemberSignature, install_genesis, parse_parameters, sign_as_member
-from p2pledger.node.home.home import Home, Layout, existing_home, load_founding, load_seed
 from p2pledger.node.home.ledger import stopped_ledger
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import AccountKey, ChainId, Millis
-from p2pledger.rules import KNOWN
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
-from p2pledger.storage.files import sync_folder
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.sign_floor import SignFloor
 
 _OLDEST_VERSION = 3
 

@@ -20,18 +20,18 @@ from p2pledger.engine.executor import Executor, StateRows
 from p2pledger.engine.lines.export import VerifiedLines
 from p2pledger.execution.epoch_configs import adopted
 from p2pledger.health.identity import directory
+from p2pledger.home.home import Home
 from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import LastBodies, first_flush
 from p2pledger.node.home.damage import require_sound_state
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.node.home.stores import closing_mark
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.state_store import LmdbStateStore, finish_replacing
 from p2pledger.primitives.errors import ConfigError, Divergence, InvalidInput, UnusableStore
 from p2pledger.primitives.ids import BlockHash, Height
 from p2pledger.state import tree
 from p2pledger.state.view import StateView
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.state_store import LmdbStateStore, finish_replacing
 
 Blocks = Mapping[BlockHash, LastBodies]
 

@@ -21,7 +21,9 @@ from p2pledger.engine.lines.export import VerifiedLines, check_lines
 from p2pledger.engine.ports import StateFlush
 from p2pledger.execution.contract import Rulebook
 from p2pledger.execution.logs import log_format_of
-from p2pledger.node.home.home import Home, Layout
+from p2pledger.home.files import sync_folder
+from p2pledger.home.home import Home
+from p2pledger.home.layout import Layout
 from p2pledger.node.maintenance.line_files import LogLines, write_lines
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.node.maintenance.snapshot import ROWS_EACH, Rows
@@ -29,7 +31,6 @@ from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError
 from p2pledger.primitives.ids import BlockHash, ChainId, Height
 from p2pledger.state.ordered import OrderedMap
-from p2pledger.storage.files import sync_folder
 
 FORMAT = 1
 LINES_FORMAT = 2

@@ -5,7 +5,7 @@ from itertools import islice
 from p2pledger.health import queries, state_keys
 from p2pledger.health.consent import proxies, proxy_limits
 from p2pledger.health.identity import directory
-from p2pledger.health_wire.patient_api import APPOINTMENTS_MAX, Appointment, AppointmentsReply, GetAppointments
+from p2pledger.health.wire.patient_api import APPOINTMENTS_MAX, Appointment, AppointmentsReply, GetAppointments
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.state.view import StateView
 

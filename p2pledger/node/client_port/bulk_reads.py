@@ -1,4 +1,4 @@
-"""Answer bulk reads (`health_wire.bulk_read_api`) on the client port.
+"""Answer bulk reads (`health.wire.bulk_read_api`) on the client port.
 
 A reply holds many state values with their proofs, all from one checkpoint, and the later block headers that show that
 the values are still current.
@@ -17,7 +17,7 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.ports import LedgerStore, StateSnapshot
 from p2pledger.health import queries, watched_keys
 from p2pledger.health.deployed import readers
-from p2pledger.health_wire.bulk_read_api import AffairsQuery, GetAffairs, GetDuties, GetValues, ProvenValue, ValuesReply
+from p2pledger.health.wire.bulk_read_api import AffairsQuery, GetAffairs, GetDuties, GetValues, ProvenValue, ValuesReply
 from p2pledger.node.client_port.state_values import provable_value
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Height

@@ -12,7 +12,7 @@ from p2pledger.health import parameters
 from p2pledger.health.access import quotas
 from p2pledger.health.deployed.calls import call_action
 from p2pledger.health.identity import directory
-from p2pledger.health_wire.contract_api import TrialReply, TryCall
+from p2pledger.health.wire.contract_api import TrialReply, TryCall
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler
 from p2pledger.primitives.errors import Code, Declined, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId

@@ -1,4 +1,4 @@
-"""Answer requests for a page of a deployed contract's rows (`health_wire.contract_api`)."""
+"""Answer requests for a page of a deployed contract's rows (`health.wire.contract_api`)."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -10,8 +10,8 @@ from p2pledger.contracts.listing import Listing
 from p2pledger.contracts.words import require_words
 from p2pledger.engine.ports import StateSnapshot
 from p2pledger.health.deployed import catalogue, keys
-from p2pledger.health_wire.bulk_read_api import ProvenValue
-from p2pledger.health_wire.contract_api import GetRows, RowsReply
+from p2pledger.health.wire.bulk_read_api import ProvenValue
+from p2pledger.health.wire.contract_api import GetRows, RowsReply
 from p2pledger.network.ledger_api import DETAIL_CHARS_MAX
 from p2pledger.node.client_port.bulk_reads import VALUE_BYTES_MAX, VALUES_MAX
 from p2pledger.primitives import limits

@@ -23,8 +23,8 @@ from p2pledger.health.deployed.changes import ContractChanged
 from p2pledger.health.event_topics import Topic, person_of, topics_of
 from p2pledger.health.event_versions import event_for, events_for
 from p2pledger.health.registry import decode_event
-from p2pledger.health_wire.contract_api import FollowContract
-from p2pledger.health_wire.feed_api import START_AHEAD_MAX, Cursor, FeedItem, FeedReply, Subscribe
+from p2pledger.health.wire.contract_api import FollowContract
+from p2pledger.health.wire.feed_api import START_AHEAD_MAX, Cursor, FeedItem, FeedReply, Subscribe
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected

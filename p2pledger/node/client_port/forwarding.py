@@ -25,7 +25,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import NodeId
 
 if TYPE_CHECKING:
-    from p2pledger.health_wire.api import Reply
+    from p2pledger.health.wire.api import Reply
 
 ANSWER_MS = 5_000
 """How long an observer waits for the node to which it forwarded transactions. The client is then told to try again, and

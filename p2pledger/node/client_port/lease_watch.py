@@ -17,7 +17,7 @@ from p2pledger.health.consent import proxy_limits
 from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.identity import credentials, directory, successors
-from p2pledger.health_wire.lease_api import GetLeases, LeaseQuery, LeasesChanged, LeasesReply, LeaseStatus, WatchLeases
+from p2pledger.health.wire.lease_api import GetLeases, LeaseQuery, LeasesChanged, LeasesReply, LeaseStatus, WatchLeases
 from p2pledger.node.client_port.feed import History
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Height, Millis

@@ -21,17 +21,17 @@ from p2pledger.node.client_port.nonce_use import nonce_use
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.client_port.state_values import provable_value
 from p2pledger.node.client_port.submissions import SubmissionHandler
-from p2pledger.node.monitoring.logs import Level
 from p2pledger.node.monitoring.peer_reports import PeerReports
 from p2pledger.node.reload import Reloaded
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Height, Nonce
+from p2pledger.service.logs import Level
 from p2pledger.state import tree
 
 if TYPE_CHECKING:
-    from p2pledger.health_wire.api import Reply, Request
+    from p2pledger.health.wire.api import Reply, Request
 
 _UPGRADE_HEADERS_MAX = 2 * limits.WINDOW_MAX
 """An epoch ends this many blocks after the transaction that adopts the next one, at the latest (P17)."""

@@ -7,7 +7,7 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import EngineEvent, WakeUpFired
 from p2pledger.execution.logs import line_key
 from p2pledger.health import queries, state_keys
-from p2pledger.health_wire.held_lines_api import HELD_LINES_MAX, GetHeldLines, HeldLinesReply, LineAnswer, LineQuery
+from p2pledger.health.wire.held_lines_api import HELD_LINES_MAX, GetHeldLines, HeldLinesReply, LineAnswer, LineQuery
 from p2pledger.network.lines_api import (
     GAP_LOGS_MAX,
     AcceptLineLoss,

@@ -10,8 +10,8 @@ from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.enrolment import decisions
 from p2pledger.health.enrolment.status import decode_status, status_of
 from p2pledger.health.policies import judge
-from p2pledger.health_wire.api import ConsentsReply, GetConsents
-from p2pledger.health_wire.patient_api import (
+from p2pledger.health.wire.api import ConsentsReply, GetConsents
+from p2pledger.health.wire.patient_api import (
     ConsentStateReply,
     GetConsentState,
     GetMergedConsents,

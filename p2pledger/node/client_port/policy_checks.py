@@ -14,7 +14,7 @@ from p2pledger.health.policies import judge
 from p2pledger.health.policies.conditions import conditions_of
 from p2pledger.health.policies.hooks import Question
 from p2pledger.health.records import versions
-from p2pledger.health_wire.dry_run_api import CheckPolicies, PoliciesReply, PolicyCheck
+from p2pledger.health.wire.dry_run_api import CheckPolicies, PoliciesReply, PolicyCheck
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView

@@ -29,7 +29,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height, Nonce, TransactionId
 
 if TYPE_CHECKING:
-    from p2pledger.health_wire.api import Reply
+    from p2pledger.health.wire.api import Reply
 
 K = TypeVar("K")
 V = TypeVar("V")

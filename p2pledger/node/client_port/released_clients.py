@@ -18,9 +18,9 @@ from p2pledger.chain.receipt import Executed
 from p2pledger.engine.engine import Engine
 from p2pledger.health import queries, state_keys
 from p2pledger.health.event_versions import EVENT_TAGS, events_for
-from p2pledger.health_wire import api
-from p2pledger.health_wire.bulk_read_api import AffairsQuery
-from p2pledger.health_wire.patient_api import MergedConsentsReply
+from p2pledger.health.wire import api
+from p2pledger.health.wire.bulk_read_api import AffairsQuery
+from p2pledger.health.wire.patient_api import MergedConsentsReply
 from p2pledger.network.client_version import UNDECLARED_MAX
 from p2pledger.network.epoch_api import PassagesReply
 from p2pledger.network.fork import Fork

@@ -18,7 +18,7 @@ import trio
 
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.health.event_versions import events_for
-from p2pledger.health_wire.feed_api import Cursor, FeedReply, Subscribe
+from p2pledger.health.wire.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.client_version import UNDECLARED_MAX, ClientProgram
 from p2pledger.network.fork import PROBE
 from p2pledger.network.port import Session

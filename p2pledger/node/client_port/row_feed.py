@@ -18,7 +18,7 @@ from p2pledger.health import deciding_rows
 from p2pledger.health.deployed import calls
 from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.identity import directory
-from p2pledger.health_wire.copy_api import FeedPass, FeedPlace, FollowRows, Row, RowChanges
+from p2pledger.health.wire.copy_api import FeedPass, FeedPlace, FollowRows, Row, RowChanges
 from p2pledger.node.client_port.feed import History
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, ChainId, Height, Millis

@@ -16,7 +16,7 @@ from p2pledger.execution.proposals import ExtendedParametersChange, decode_propo
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
 from p2pledger.health.access.log import decode_line
-from p2pledger.health_wire import api
+from p2pledger.health.wire import api
 from p2pledger.network.port import Session
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected

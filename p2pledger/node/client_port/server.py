@@ -14,7 +14,7 @@ from p2pledger.health.identity import successors
 from p2pledger.health.medicines import stock
 from p2pledger.health.medicines.holders import CurrentHolders
 from p2pledger.health.records import integrity
-from p2pledger.health_wire import (
+from p2pledger.health.wire import (
     api,
     bulk_read_api,
     contract_api,
@@ -25,8 +25,8 @@ from p2pledger.health_wire import (
     patient_api,
     share_api,
 )
-from p2pledger.health_wire.copy_api import FollowRows
-from p2pledger.health_wire.feed_api import Cursor, FeedReply, Subscribe
+from p2pledger.health.wire.copy_api import FollowRows
+from p2pledger.health.wire.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.clients import Session
 from p2pledger.network.trace_api import TraceCommits, TraceReply
 from p2pledger.node.client_port.appointments import appointments

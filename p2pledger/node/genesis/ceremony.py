@@ -35,10 +35,9 @@ from p2pledger.chain.genesis import (
     sign_genesis,
 )
 from p2pledger.chain.member_names import check_names_differ
-from p2pledger.network.certificates import check_certificate, make_certificate
-from p2pledger.node.application import absolute, load_application, name_of
-from p2pledger.node.config import VAULT_DEFAULTS, Address
-from p2pledger.node.genesis.files import (
+from p2pledger.home.config import VAULT_DEFAULTS, Address
+from p2pledger.home.files import make_folder, write_new
+from p2pledger.home.founding_files import (
     CARD_FORMAT,
     SIGNATURE_FORMAT,
     MemberSignature,
@@ -48,9 +47,7 @@ from p2pledger.node.genesis.files import (
     signature_from_json,
     signature_to_json,
 )
-from p2pledger.node.home.home import (
-    ORGANISATION_KEY_NAMES,
-    Layout,
+from p2pledger.home.home import (
     MemberKeys,
     check_founding,
     existing_home,
@@ -59,15 +56,16 @@ from p2pledger.node.home.home import (
     load_organisation_keys,
     load_seed,
     write_keys,
-    write_new,
     write_node_keys,
 )
+from p2pledger.home.layout import ORGANISATION_KEY_NAMES, Layout
+from p2pledger.network.certificates import check_certificate, make_certificate
+from p2pledger.node.application import absolute, load_application, name_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import AccountKey, Millis, NodeId, ValidatorId
-from p2pledger.storage.files import make_folder
 
 __all__ = [
     "CARD_FORMAT",

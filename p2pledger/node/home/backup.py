@@ -13,20 +13,20 @@ from dataclasses import dataclass, field
 from os.path import normpath
 from pathlib import Path
 
+from p2pledger.home.config import AUTO_ERASE, OWN_KEYS, VAULT_DEFAULTS
+from p2pledger.home.files import make_folder, sync_folder
+from p2pledger.home.home import Home
+from p2pledger.home.store_settings import Location
 from p2pledger.node.application import rules_of
-from p2pledger.node.config import AUTO_ERASE, OWN_KEYS, VAULT_DEFAULTS
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
 from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
-from p2pledger.node.home.home import Home
-from p2pledger.node.home.service_stores import service_stores
 from p2pledger.node.maintenance.resync import Progress, VerifiedState, stopped
+from p2pledger.node.storage.environment import copied
+from p2pledger.node.storage.ledger import copy_ledger
 from p2pledger.primitives.errors import InvalidInput, StoreError
-from p2pledger.storage.environment import copied
-from p2pledger.storage.files import make_folder, sync_folder
-from p2pledger.storage.ledger import copy_ledger
-from p2pledger.store.copies import copy_to_file, require_reachable
-from p2pledger.store.settings import Location
+from p2pledger.service.database.copies import copy_to_file, require_reachable
+from p2pledger.service.database.service_stores import service_stores
 
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),

@@ -2,7 +2,7 @@
 
 The mark is inside the file, so it comes back however the file does. It is a table of its own, which earlier releases
 ignore, and it is not encrypted, because a backup can be made without the organisation's keys. The node marks files
-too, so this uses SQLite directly and works on a file of any format. `store/restores.py` reads the marks.
+too, so this uses SQLite directly and works on a file of any format. `service/database/restores.py` reads the marks.
 """
 
 import sqlite3
@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.restores import UNKNOWN_AGE, BackupMark
+from p2pledger.service.database.restores import UNKNOWN_AGE, BackupMark
 
 __all__ = ["UNKNOWN_AGE", "BackupMark", "mark_as_copy", "mark_if_never_marked"]
 

@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
+from p2pledger.node.storage.environment import LOST_JOURNAL
+from p2pledger.node.storage.pages import damaged_tables
 from p2pledger.primitives.errors import Divergence, UnusableStore
-from p2pledger.storage.environment import LOST_JOURNAL
-from p2pledger.storage.pages import damaged_tables
 
 GLANCE_S = 10.0
 """How long `doctor` looks at each store's pages. That covers a few gigabytes."""

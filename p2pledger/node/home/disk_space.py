@@ -8,7 +8,7 @@ full.
 import shutil
 from pathlib import Path
 
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.primitives.errors import ConfigError
 
 SCARCE = 8

@@ -3,10 +3,10 @@
 from contextlib import ExitStack
 from dataclasses import dataclass
 
-from p2pledger.node.home.home import Home
-from p2pledger.storage.deposit_files import DepositFiles
-from p2pledger.storage.release_entries import ReleaseLog
-from p2pledger.storage.share_files import ShareFiles
+from p2pledger.home.home import Home
+from p2pledger.node.storage.deposit_files import DepositFiles
+from p2pledger.node.storage.release_entries import ReleaseLog
+from p2pledger.node.storage.share_files import ShareFiles
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,8 @@ from typing import Literal
 
 import msgspec
 
-from p2pledger.node.home.home import Layout, replace_file
+from p2pledger.home.files import replace_file
+from p2pledger.home.layout import Layout
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError
 

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.node.home.damage import require_sound_ledger
-from p2pledger.node.home.home import Home
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.ledger import LmdbLedgerStore
 
 
 def open_ledger(home: Home, may_create: bool = True) -> LmdbLedgerStore:

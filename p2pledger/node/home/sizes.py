@@ -5,12 +5,12 @@ from pathlib import Path
 
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.health import state_keys as health_keys
+from p2pledger.home.home import Home
 from p2pledger.node.home.damage import require_sound_stores
-from p2pledger.node.home.home import Home
-from p2pledger.storage.log_file import LOG_BYTES
-from p2pledger.storage.sizes import Size, opened, sizes_by_kind, table_sizes
-from p2pledger.storage.state_store import STATE
-from p2pledger.storage.write_ahead_log import reading_with_log
+from p2pledger.node.storage.log_file import LOG_BYTES
+from p2pledger.node.storage.sizes import Size, opened, sizes_by_kind, table_sizes
+from p2pledger.node.storage.state_store import STATE
+from p2pledger.node.storage.write_ahead_log import reading_with_log
 
 KINDS = {
     value[0]: name.lower().replace("_", " ")

@@ -10,22 +10,22 @@ from p2pledger.consensus.journal import ClosedRecord, ViewRecord
 from p2pledger.engine.executor import check_not_ahead
 from p2pledger.engine.ports import LedgerStore, StateStore
 from p2pledger.engine.statesync.install import install_staged_state
+from p2pledger.home.files import check_data_folder, make_folder
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import SECOND_DAEMON, exclusive_lock
 from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.fork_evidence import HaltedOnFork, export_fork_evidence
 from p2pledger.node.home.disk_space import require_room
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import is_new, open_ledger
 from p2pledger.node.maintenance.resync import halt_mark, has_fork
+from p2pledger.node.storage.environment import LOST_JOURNAL
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
+from p2pledger.node.storage.staging import LmdbStagingStore
+from p2pledger.node.storage.state_store import LmdbStateStore, finish_replacing
 from p2pledger.primitives.errors import ConfigError, UnusableStore
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.environment import LOST_JOURNAL
-from p2pledger.storage.files import check_data_folder, make_folder
-from p2pledger.storage.home_lock import SECOND_DAEMON, exclusive_lock
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
-from p2pledger.storage.staging import LmdbStagingStore
-from p2pledger.storage.state_store import LmdbStateStore, finish_replacing
 
 if TYPE_CHECKING:
     from p2pledger.node.home.key_stores import KeyStores

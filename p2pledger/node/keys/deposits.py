@@ -24,19 +24,19 @@ from p2pledger.health.key_release.deposit_check import VerifiedDeposit
 from p2pledger.health.key_release.deposit_keeper import DepositEffect, DepositKeeper, WriteDepositKey
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.records import batches
+from p2pledger.health.threshold.key_release import ShareHolder
+from p2pledger.health.threshold.one_time import OneTimeHolder
 from p2pledger.health.threshold_key.key_keeper import STEP_MS, LogKeeperEvent, Send
-from p2pledger.health_wire import api
+from p2pledger.health.wire import api
 from p2pledger.network.clients import Session
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.keys.share_release import ACCESS_WAIT_S, room
 from p2pledger.node.monitoring.metrics import Metrics
+from p2pledger.node.storage.deposit_files import DepositFiles
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView
-from p2pledger.storage.deposit_files import DepositFiles
-from p2pledger.threshold.key_release import ShareHolder
-from p2pledger.threshold.one_time import OneTimeHolder
 
 log = structlog.get_logger()
 

@@ -13,14 +13,14 @@ from msgspec.structs import replace
 from p2pledger.chain.genesis import SignedCard, sign_card
 from p2pledger.engine.engine import Engine
 from p2pledger.execution import epoch_configs
+from p2pledger.home.files import create_private, erase_private, put_private, sync_folder
+from p2pledger.home.founding_files import card_to_json
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.environment import NodeEnvironment
-from p2pledger.node.genesis.files import card_to_json
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import ValidatorId
-from p2pledger.storage.files import create_private, erase_private, put_private, sync_folder
-from p2pledger.storage.home_lock import exclusive_lock
 
 log = structlog.get_logger()
 

@@ -15,17 +15,17 @@ from p2pledger.engine.messages import ConditionAnswer, ConditionRequest, parse_m
 from p2pledger.execution import epoch_configs, keys, validator_set
 from p2pledger.health.key_release import lost_shares
 from p2pledger.health.threshold_key.share_reports import FROM_VERSION
+from p2pledger.home.home import Home
 from p2pledger.network.link import Connected, Frames
 from p2pledger.network.peers import Peer, PeerLinks, whom_to_dial
 from p2pledger.network.status_api import Report
 from p2pledger.node.home.damage import require_sound_state
-from p2pledger.node.home.home import Home
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.state.view import StateView
-from p2pledger.storage.state_store import LmdbStateStore
 
 ANSWER_S = 15.0
 _NOT_VOTING = frozenset({ProblemKind.NO_SEAT, ProblemKind.VOTES_MISSING, ProblemKind.SIGNER_AWAY})

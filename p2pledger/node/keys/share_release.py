@@ -28,19 +28,19 @@ from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry
 from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.key_release.recovery_release import ShareRequest
+from p2pledger.health.threshold.group import Random
+from p2pledger.health.threshold.key_release import ShareHolder
+from p2pledger.health.threshold.long_term import LongTermHolder
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH, OneTimeHolder, read_capsule
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
-from p2pledger.health_wire import api, dry_run_api, share_api
+from p2pledger.health.wire import api, dry_run_api, share_api
 from p2pledger.network.clients import Session
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Height, ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.group import Random
-from p2pledger.threshold.key_release import ShareHolder
-from p2pledger.threshold.long_term import LongTermHolder
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH, OneTimeHolder, read_capsule
 
 RECORDS_WAITING_MAX = 16 * limits.RELEASE_RECORDS_MAX
 """The maximum number of records that may be waiting for key shares, across all sessions. That is about four seconds of

@@ -19,7 +19,7 @@ from p2pledger.health.key_release import share_census
 from p2pledger.health.key_release.share_census import Holdings, ShareCount
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import holder_rules, share_reports
-from p2pledger.health_wire.share_api import ShareCountsReply
+from p2pledger.health.wire.share_api import ShareCountsReply
 from p2pledger.network.status_api import GetMember
 from p2pledger.node.monitoring.peer_reports import ANSWER_S_MAX, PeerReports
 from p2pledger.primitives import limits

@@ -18,6 +18,7 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import DutiesDue, EngineEvent
 from p2pledger.health.access.contracts import access_of
 from p2pledger.health.key_release.policy import ReleaseEntry
+from p2pledger.health.threshold.long_term import LongTermHolder
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.health.threshold_key.key_keeper import (
@@ -35,10 +36,9 @@ from p2pledger.health.threshold_key.key_keeper import (
 )
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.monitoring.metrics import Metrics
+from p2pledger.node.storage.release_entries import ReleaseLog
+from p2pledger.node.storage.share_files import ShareFiles
 from p2pledger.primitives.ids import NodeId
-from p2pledger.storage.release_entries import ReleaseLog
-from p2pledger.storage.share_files import ShareFiles
-from p2pledger.threshold.long_term import LongTermHolder
 
 EXPIRING_RULES_FIRST = 3
 """The first protocol version in which accesses expire."""

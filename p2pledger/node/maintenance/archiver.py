@@ -15,13 +15,13 @@ from p2pledger.engine.archive import StoredOutcomes, archive_head, archived, key
 from p2pledger.engine.events import Archive, Archived
 from p2pledger.engine.ports import LedgerStore, StateStore
 from p2pledger.engine.retention import Retention
-from p2pledger.node.config import Config
+from p2pledger.home.config import Config
 from p2pledger.node.driver import Driver
 from p2pledger.node.maintenance.part_files import write_part
+from p2pledger.node.storage.archives import NewArchive
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.archives import NewArchive
 
 GRACE_MS = DAY_MS // 4
 """Blocks are archived up to six hours late, so that a quiet chain gets four archives a day and not one per block."""

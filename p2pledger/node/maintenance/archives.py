@@ -10,15 +10,15 @@ from p2pledger.engine.messages import PastBlock, PastReply
 from p2pledger.engine.ports import LedgerStore, LedgerWrite, TakeBack
 from p2pledger.engine.statesync.install import batch_writes
 from p2pledger.engine.statesync.pruned_blocks import receipt_keys
+from p2pledger.home.home import Home
 from p2pledger.node.home.damage import require_sound_state
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.node.maintenance.part_files import read_parts
+from p2pledger.node.storage.archives import reading_archive
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.codec import Shape
 from p2pledger.primitives.errors import InvalidInput, ProofError, UnusableStore
 from p2pledger.primitives.ids import ChainId, Height, Millis
-from p2pledger.storage.archives import reading_archive
-from p2pledger.storage.state_store import LmdbStateStore
 
 _PART: Shape[ArchivePart] = Shape(ArchivePart)
 

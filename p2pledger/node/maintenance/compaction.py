@@ -8,15 +8,15 @@ from typing import NamedTuple
 
 import structlog
 
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
+from p2pledger.node.storage.environment import compacted
+from p2pledger.node.storage.sizes import FREE, table_sizes
+from p2pledger.node.storage.write_ahead_log import LOG_NAME
 from p2pledger.primitives.errors import ConfigError, StoreError
-from p2pledger.storage.environment import compacted
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.sizes import FREE, table_sizes
-from p2pledger.storage.write_ahead_log import LOG_NAME
 
 log = structlog.get_logger()
 

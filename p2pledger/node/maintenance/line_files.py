@@ -25,7 +25,9 @@ def log_format_in(founding: VerifiedGenesis, version: int) -> LogFormat | None:
     """Return the format of the logs that a chain keeps in the line store under this protocol version, if any."""
     if founding.application:
         return None
-    from p2pledger.rules import KNOWN  # A node with its own application must not load the health application.
+    from p2pledger.health.protocol_versions import (
+        KNOWN,  # A node with its own application must not load the health application.
+    )
 
     return log_format_of(KNOWN.get(version))
 

@@ -10,14 +10,14 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.line_import import ImportCount, LineImport, begin_check, settled_status
 from p2pledger.client.plurals import counted
 from p2pledger.execution.logs import LogFormat
+from p2pledger.home.home import Home
 from p2pledger.network.lines_api import LineStatusReply
-from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.line_files import log_format_in
 from p2pledger.node.maintenance.line_repair import OtherLines, lines_in
 from p2pledger.node.maintenance.line_sources import LineSources, executed_lines, snapshot_lines
 from p2pledger.node.maintenance.resync import Progress
+from p2pledger.node.storage.archives import archives_in
 from p2pledger.primitives.errors import ConfigError, Divergence, InvalidInput, ProofError, Rejected, StoreError
-from p2pledger.storage.archives import archives_in
 
 LINE_STORE_VERSION = 3
 

@@ -15,13 +15,13 @@ from p2pledger.engine.lines.gaps import GapCount, Gaps, find_gaps, gaps_of, put_
 from p2pledger.engine.lines.store import PACK, SHARED, LineSource, LineStore, Rows, unchecked, verified_row
 from p2pledger.engine.messages import ChunkCopies
 from p2pledger.execution.logs import LogFormat
+from p2pledger.home.home import Home
 from p2pledger.node.home.damage import page_damage
-from p2pledger.node.home.home import Home
+from p2pledger.node.storage.pages import salvaged_rows
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.ids import ChainId
 from p2pledger.state.view import NOTHING
-from p2pledger.storage.pages import salvaged_rows
-from p2pledger.storage.state_store import LmdbStateStore
 
 ROWS_EACH = 8_192
 """The number of rows in one write."""

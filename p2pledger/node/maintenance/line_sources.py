@@ -16,21 +16,21 @@ from p2pledger.engine.executor import Executor, parse_bodies
 from p2pledger.engine.lines.store import LineStore, loose_rows
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.execution.logs import LogFormat
+from p2pledger.home.home import Home
 from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.home.damage import described, page_damage
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
 from p2pledger.node.maintenance import snapshot as snapshots
 from p2pledger.node.maintenance.archives import opened_archive
 from p2pledger.node.maintenance.line_files import LogLines
 from p2pledger.node.maintenance.line_repair import ROWS_EACH, OtherLines, scratch_store
 from p2pledger.node.maintenance.resync import Progress
+from p2pledger.node.storage.archives import archive_named, archives_in
+from p2pledger.node.storage.environment import copied
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.archives import archive_named, archives_in
-from p2pledger.storage.environment import copied
-from p2pledger.storage.state_store import LmdbStateStore
 
 _GZIP = b"\x1f\x8b"
 

@@ -5,12 +5,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import holder_of
 from p2pledger.network.settings_api import Compact, CompactReply
-from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.compaction import require_room_to_compact
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, StoreError, Unavailable, Unreachable
-from p2pledger.storage.home_lock import holder_of
 
 Ask = Callable[[SigningKey, Callable[[LedgerClient], Awaitable[Any]]], Any]
 """Runs a request at the home's node, with a client that signs with the given key."""

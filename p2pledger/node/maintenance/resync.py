@@ -26,20 +26,20 @@ from p2pledger.engine.lines.store import VERIFIED
 from p2pledger.engine.ports import LiftHalt, PutJournal
 from p2pledger.execution.contract import Rulebook
 from p2pledger.execution.logs import LogFormat
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.home.damage import described, page_damage, require_sound_ledger, require_sound_state
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
 from p2pledger.node.maintenance import snapshot as snapshots
 from p2pledger.node.maintenance.line_files import log_format_in
 from p2pledger.node.maintenance.line_repair import count_lacking, keep_own_lines
+from p2pledger.node.storage.audit import audit_state
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.state_store import LINES, LmdbStateStore, finish_replacing, replace_store
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, StoreError, Unavailable, UnusableStore
 from p2pledger.primitives.ids import BlockHash, Height
 from p2pledger.state.tree import root
-from p2pledger.storage.audit import audit_state
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.state_store import LINES, LmdbStateStore, finish_replacing, replace_store
 
 Progress = Callable[[str, int, int], None]
 """A progress callback: (activity, heights done, total heights)."""

@@ -44,14 +44,19 @@ from p2pledger.engine.ports import (
 )
 from p2pledger.engine.statesync.install import batch_writes
 from p2pledger.execution import keys
+from p2pledger.home.files import make_folder
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.node.application import rules_of
 from p2pledger.node.home.damage import page_damage, require_sound_ledger, require_sound_stores
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import is_new, open_ledger
 from p2pledger.node.maintenance.archiver import ArchiveStep
 from p2pledger.node.maintenance.line_files import LogLines, log_format_in, stored_lines, write_lines
 from p2pledger.node.maintenance.line_repair import OtherLines, carry_lines, keep_own_lines
 from p2pledger.node.maintenance.part_files import read_parts, write_part
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
+from p2pledger.node.storage.state_store import LmdbStateSnapshot, LmdbStateStore, finish_replacing, replace_store
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.crypto import sha256
@@ -60,11 +65,6 @@ from p2pledger.primitives.ids import U64, AccountKey, ChainId, Height
 from p2pledger.state import tree
 from p2pledger.state.ordered import OrderedMap
 from p2pledger.state.view import NOTHING
-from p2pledger.storage.files import make_folder
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
-from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore, finish_replacing, replace_store
 
 FORMAT = 3
 LATER_FORMAT = 4

@@ -11,17 +11,17 @@ from p2pledger import __version__
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.engine.diagnosis import Check, failed
 from p2pledger.engine.engine import Engine
+from p2pledger.home.home import Home
 from p2pledger.moved import names_of
 from p2pledger.network.clients import ClientServer
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.home.disk_space import free_bytes, used_bytes
-from p2pledger.node.home.home import Home
 from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.node.monitoring.line_copies import line_status
 from p2pledger.node.monitoring.metrics import Metrics
-from p2pledger.node.monitoring.ops_server import HealthFacts
 from p2pledger.node.monitoring.peer_reports import PeerReports
 from p2pledger.node.verifier import Verifier
+from p2pledger.service.ops_server import HealthFacts
 
 ERASURES_EVERY = 60
 """Open erasure requests are counted only once in this many metric updates, because their deadlines are weeks away and

@@ -3,13 +3,13 @@
 import socket
 from pathlib import Path
 
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import holder_of
 from p2pledger.node.fork_evidence import HaltedOnFork
 from p2pledger.node.home.damage import GLANCE_S, require_sound_stores
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import check_stores
 from p2pledger.primitives.errors import ConfigError, StoreError
-from p2pledger.storage.home_lock import holder_of
 
 
 def diagnose_offline(home: Home, failure: str) -> tuple[str, str]:

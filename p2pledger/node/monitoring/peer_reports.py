@@ -16,6 +16,7 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import HandOver
 from p2pledger.engine.messages import ConditionAnswer, ConditionRequest
 from p2pledger.engine.ports import LedgerStore
+from p2pledger.home.home import Home
 from p2pledger.network.peers import PeerLinks
 from p2pledger.network.status_api import (
     ConditionReply,
@@ -29,7 +30,6 @@ from p2pledger.network.status_api import (
     ValidatorStatus,
 )
 from p2pledger.node.home.disk_space import free_bytes, used_bytes
-from p2pledger.node.home.home import Home
 from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode

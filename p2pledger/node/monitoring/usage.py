@@ -13,11 +13,11 @@ from datetime import UTC, datetime
 from p2pledger.chain.transaction import parse
 from p2pledger.health.key_release.release_receipts import ReleaseReceipt
 from p2pledger.health.registry import decode_operations
+from p2pledger.node.storage.block_reader import BlockReader
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, verify
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected
 from p2pledger.primitives.ids import ChainId
 from p2pledger.primitives.json_text import read_json
-from p2pledger.storage.block_reader import BlockReader
 
 FORMAT = "p2pledger/usage/1"
 

@@ -16,17 +16,17 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, OwnSigned
 from p2pledger.engine.messages import Certified
 from p2pledger.engine.ports import LedgerStore, TakeJournal
+from p2pledger.home.config import Address
 from p2pledger.network.peers import PeerLinks
-from p2pledger.node.config import Address
 from p2pledger.node.driver import Driver
+from p2pledger.node.signer.connection import SignerConnection, open_signer
+from p2pledger.node.signer.journal_updates import JournalUpdates
+from p2pledger.node.signer.port import SILENCE_S
+from p2pledger.node.signer.wire import MESSAGES_MAX, SignedReply, SpeakFor, VoiceGiven
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Superseded, Unavailable
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.signer.connection import SignerConnection, open_signer
-from p2pledger.signer.journal_updates import JournalUpdates
-from p2pledger.signer.port import SILENCE_S
-from p2pledger.signer.wire import MESSAGES_MAX, SignedReply, SpeakFor, VoiceGiven
 
 BEAT_S = 1.0
 """How often the active copy contacts the signer when it has nothing to sign."""

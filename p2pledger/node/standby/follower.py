@@ -10,14 +10,14 @@ import msgspec
 import trio
 
 from p2pledger.engine.observers import ObserverPass, issue_pass
+from p2pledger.home.config import SignerSection
+from p2pledger.home.home import Home, NodeKeys
 from p2pledger.network.certificates import make_certificate
-from p2pledger.node.config import SignerSection
-from p2pledger.node.home.home import Home, NodeKeys
+from p2pledger.node.signer.connection import open_signer
+from p2pledger.node.signer.wire import AwaitTurn, TurnFree
 from p2pledger.primitives.crypto import Domain, SigningKey, tagged_hash
 from p2pledger.primitives.errors import PeerFault, Rejected, Superseded, Unavailable
 from p2pledger.primitives.ids import NodeId, ValidatorId
-from p2pledger.signer.connection import open_signer
-from p2pledger.signer.wire import AwaitTurn, TurnFree
 
 RETRY_S = 0.2
 

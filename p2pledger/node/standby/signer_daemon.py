@@ -8,13 +8,13 @@ import structlog
 import trio
 
 from p2pledger import __version__
-from p2pledger.node.home.home import Home
-from p2pledger.node.systemd import run_watchdog, tell
+from p2pledger.home.files import check_data_folder
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import SECOND_DAEMON, exclusive_lock
+from p2pledger.node.signer.journal_store import SignerStore
+from p2pledger.node.signer.port import SignerPort
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.signer.journal_store import SignerStore
-from p2pledger.signer.port import SignerPort
-from p2pledger.storage.files import check_data_folder
-from p2pledger.storage.home_lock import SECOND_DAEMON, exclusive_lock
+from p2pledger.service.systemd import run_watchdog, tell
 
 log = structlog.get_logger()
 

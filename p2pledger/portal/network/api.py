@@ -18,7 +18,6 @@ from starlette.routing import Route
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.members import Membership, membership
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.http.problems import problem_response
 from p2pledger.portal.app import ALLOW_ANY_ORIGIN
 from p2pledger.portal.network import model
 from p2pledger.portal.network.blocks import fetch_block
@@ -26,7 +25,8 @@ from p2pledger.portal.network.explorer import Explorer, NotFound
 from p2pledger.portal.network.health import certificate_health, status_of, vault_failures
 from p2pledger.portal.network.openapi import PREFIX, Endpoint, describe
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
-from p2pledger.vault.connection import VaultAddress
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.service.http.problems import problem_response
 
 T = TypeVar("T")
 DescribeProposals = Callable[[Membership], list[model.Proposal]]

@@ -9,7 +9,7 @@ from p2pledger.chain.receipt import Executed
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.consensus.anchor import Anchor, check_anchor
 from p2pledger.health.registry import decode_event
-from p2pledger.health_wire.api import BlockReply, GetBlock
+from p2pledger.health.wire.api import BlockReply, GetBlock
 from p2pledger.portal.network.model import Block, BlockDetail, Transaction, TransactionKind
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
 from p2pledger.primitives.ids import Height

@@ -17,7 +17,7 @@ from p2pledger.portal.network.model import CertificateHealth, Member, Status, Va
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.ids import ChainId
-from p2pledger.vault.connection import VaultAddress, open_vault
+from p2pledger.records.wire.connection import VaultAddress, open_vault
 
 
 async def status_of(ledger: LedgerClient, vaults: list[VaultHealth], certificates: list[CertificateHealth]) -> Status:

@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 
-from p2pledger.http.problems import PROBLEM_TYPE
 from p2pledger.portal.network.model import Problem
+from p2pledger.service.http.problems import PROBLEM_TYPE
 
 PREFIX = "/api/v1"
 _ERRORS = {

@@ -10,12 +10,12 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
+from p2pledger.home.store_settings import Location, Server
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record, decode, encode
-from p2pledger.store.keys import ROW_BYTES_MAX
-from p2pledger.store.rows import Rows
-from p2pledger.store.settings import Location, Server
-from p2pledger.store.store import Store
+from p2pledger.service.database.keys import ROW_BYTES_MAX
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
 
 NOTICES_FILE = "notices.db"
 ADDRESSES = "addresses"

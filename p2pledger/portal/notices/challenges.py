@@ -8,7 +8,7 @@ import hmac
 import secrets
 from dataclasses import dataclass
 
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
 
 CHALLENGE_S = 120
 _USED = "used challenges"

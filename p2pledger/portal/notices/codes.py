@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from p2pledger.portal.notices.addresses import ADDRESSES, AddressBook, AddressRow, add_address
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.durations import DAY_MS
-from p2pledger.store.keys import ROW_BYTES_MAX
-from p2pledger.store.rows import Rows
+from p2pledger.service.database.keys import ROW_BYTES_MAX
+from p2pledger.service.database.rows import Rows
 
 CODE_S, GUESSES_MAX = 3600, 5
 CODES_PER_DAY = 3

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from p2pledger.i18n import Language
+from p2pledger.health.i18n import Language
 from p2pledger.portal.notices.smtp import OutgoingMail
 
 

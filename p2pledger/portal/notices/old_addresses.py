@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from p2pledger.client.encryption import decrypt
+from p2pledger.home.files import erase_private, sync_folder
+from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.store_settings import Location
 from p2pledger.portal.notices.addresses import ADDRESSES, AddressBook, AddressRow
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, StoreError
-from p2pledger.storage.files import erase_private, sync_folder
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
 from p2pledger.wallet.keyring import Custodian
 
 _PATIENT_COLUMNS = "pid, nonce, address, language, told, mailed_s"

@@ -14,8 +14,8 @@ from msgspec import Meta
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
+from p2pledger.health.i18n import LANGUAGES
 from p2pledger.health.identity.guardian_state import Guardianship
-from p2pledger.i18n import LANGUAGES
 from p2pledger.moved import names_of
 from p2pledger.portal.notices.addresses import AddressBook
 from p2pledger.portal.notices.challenges import Challenges

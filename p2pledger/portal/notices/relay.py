@@ -10,13 +10,13 @@ from starlette.requests import ClientDisconnect, HTTPConnection, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from p2pledger.http.client import client
-from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
+from p2pledger.home.config import Address
 from p2pledger.moved import names_of
-from p2pledger.node.config import Address
 from p2pledger.portal.notices.preferences import NOTICE_REQUEST_BYTES_MAX
 from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.client import client
+from p2pledger.service.http.outgoing import NO_SETTINGS, Outgoing
 
 PATH = "/notices"
 NO_STORE = {"cache-control": "no-store"}

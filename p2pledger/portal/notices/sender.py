@@ -26,7 +26,7 @@ from p2pledger.health.access.log import decode_head, decode_line
 from p2pledger.health.enrolment.desk_recovery import DeskRecovery, RecoveryOffered
 from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.health.identity.recovery import RecoveryStarted
-from p2pledger.health_wire.feed_api import Cursor
+from p2pledger.health.wire.feed_api import Cursor
 from p2pledger.moved import names_of
 from p2pledger.portal.notices.addresses import AddressBook, Addressee
 from p2pledger.portal.notices.codes import ConfirmationCodes
@@ -35,7 +35,7 @@ from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailServer, Outgo
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.ids import Height
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
-from p2pledger.store.errors import StoreUnavailable
+from p2pledger.service.database.errors import StoreUnavailable
 
 _log = structlog.get_logger()
 SWEEP_S = 3600.0

@@ -9,10 +9,10 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from p2pledger.client.requests import FAULTS
-from p2pledger.http.health import health_routes
 from p2pledger.portal.notices.preferences import PreferenceHandler
 from p2pledger.portal.notices.relay import NO_STORE, PATH, read_short_body
 from p2pledger.primitives.errors import InvalidInput, Refused, Rejected, StoreError
+from p2pledger.service.http.health import health_routes
 
 _log = structlog.get_logger()
 _TRY_LATER = "the ledger, the database or the mail server is unavailable; try again later"

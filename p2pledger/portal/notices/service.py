@@ -11,11 +11,10 @@ import trio
 from p2pledger.client.feed import Notice, open_feed
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.database import custodian_of, server_of
-from p2pledger.health_wire.feed_api import Cursor
-from p2pledger.http.service import port_config, serve_http
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
-from p2pledger.node.hospital_settings import NoticesSection
+from p2pledger.health.wire.feed_api import Cursor
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
+from p2pledger.home.hospital_settings import NoticesSection
 from p2pledger.portal.notices.addresses import AddressBook, notices_location
 from p2pledger.portal.notices.messages import Letterhead
 from p2pledger.portal.notices.old_addresses import open_addresses
@@ -25,6 +24,7 @@ from p2pledger.portal.notices.server import notices_app
 from p2pledger.portal.notices.smtp import MailServer
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.service import port_config, serve_http
 from p2pledger.service.runner import Service
 
 USER, PASSWORD = "P2PLEDGER_SMTP_USER", "P2PLEDGER_SMTP_PASSWORD"

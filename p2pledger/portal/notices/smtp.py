@@ -16,8 +16,8 @@ from typing import Literal
 
 import trio
 
+from p2pledger.home.config import Address
 from p2pledger.moved import names_of
-from p2pledger.node.config import Address
 from p2pledger.primitives.errors import ConfigError, Unavailable
 
 Security = Literal["starttls", "tls", "none"]

@@ -8,12 +8,10 @@ from typing import Literal, Protocol, TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
-from p2pledger.audit import words
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
+from p2pledger.custodian.emergency.reasons import EmergencyReasons
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health_wire.api import Hello
+from p2pledger.health.wire.api import Hello
 from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.confirmation_rows import Confirmation
 from p2pledger.portal.staff.confirmations import Confirmations
@@ -22,6 +20,8 @@ from p2pledger.portal.staff.refusals import Refusals
 from p2pledger.portal.staff.vault_client import VaultSession
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 from p2pledger.primitives.ids import AccountKey, Signature
+from p2pledger.records.audit import words
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.wallet.consents import decision_of
 
 T = TypeVar("T")

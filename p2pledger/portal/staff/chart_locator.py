@@ -12,10 +12,9 @@ import msgspec
 import trio
 from msgspec import Meta
 
-from p2pledger.custodian.service.shared_identities import SharedIdentities
+from p2pledger.custodian.patients.shared_identities import SharedIdentities
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
-from p2pledger.http.federation_wire import FindPatient
 from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
 from p2pledger.portal.staff.chart_lookup import ChartCall, ChartLookup, ChartPlace
 from p2pledger.portal.staff.cosigners import Cosigners
@@ -26,8 +25,9 @@ from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis
-from p2pledger.vault.discovery_wire import ChartFound, FindChart, SharedIdentity
-from p2pledger.vault.summary_wire import CosignersReply, FindCosigners
+from p2pledger.records.wire.discovery_wire import ChartFound, FindChart, SharedIdentity
+from p2pledger.records.wire.summary_wire import CosignersReply, FindCosigners
+from p2pledger.service.http.federation_wire import FindPatient
 
 LOCATING_S = 30.0
 """How long a hospital has to answer before the chart says that it has not."""

@@ -15,28 +15,15 @@ import trio
 from msgspec import Meta
 from msgspec.structs import replace
 
-from p2pledger.custodian.deciding_state import own_row
-from p2pledger.custodian.people.directory import TypedNumber
-from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.coverage import CoverageQuery
-from p2pledger.custodian.service.name_search import search_words
-from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.patients.directory import TypedNumber
+from p2pledger.custodian.patients.index import PeopleTable
+from p2pledger.custodian.patients.name_search import search_words
+from p2pledger.custodian.reads.coverage import CoverageQuery
+from p2pledger.custodian.reads.deciding_state import own_row
 from p2pledger.health import state_keys
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity, Organisation
-from p2pledger.http.client import RESPONSE_BYTES_MAX
-from p2pledger.http.portal_wire import (
-    ENROL_TARGET,
-    PEOPLE_TARGET,
-    READER_TARGET,
-    SOURCES_TARGET,
-    CosignedPortalRead,
-    PortalAnswer,
-    PortalColleague,
-    PortalRead,
-    PortalStaff,
-    Target,
-)
 from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
 from p2pledger.portal.staff.confirmation_rows import Confirmation
 from p2pledger.portal.staff.confirmations import require_patient
@@ -50,7 +37,20 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
-from p2pledger.vault.summary_wire import Coverage
+from p2pledger.records.wire.summary_wire import Coverage
+from p2pledger.service.http.client import RESPONSE_BYTES_MAX
+from p2pledger.service.http.portal_wire import (
+    ENROL_TARGET,
+    PEOPLE_TARGET,
+    READER_TARGET,
+    SOURCES_TARGET,
+    CosignedPortalRead,
+    PortalAnswer,
+    PortalColleague,
+    PortalRead,
+    PortalStaff,
+    Target,
+)
 
 MATCHES_MAX = 20
 _CANDIDATES_MAX = 200

@@ -7,8 +7,8 @@ from typing import Literal, TypeAlias
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.ids import AccountKey, Signature
-from p2pledger.store.keys import ROW_BYTES_MAX
-from p2pledger.store.rows import Rows
+from p2pledger.service.database.keys import ROW_BYTES_MAX
+from p2pledger.service.database.rows import Rows
 
 _TABLE = "confirmations"
 _LIST_MS = 3_600_000

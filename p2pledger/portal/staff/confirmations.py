@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from p2pledger.client.drafts import Draft
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S
 from p2pledger.portal.staff.confirmation_rows import Confirmation, ConfirmationRows, SignatureRequest, WantedAccess
 from p2pledger.portal.staff.errors import Outage
 from p2pledger.portal.staff.sign_in import SignedIn
@@ -28,7 +27,8 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, sha256, signed_bytes, verify
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
 from p2pledger.primitives.ids import AccountKey, ChainId, Signature
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S
 
 T = TypeVar("T")
 WAITING_S = 600.0

@@ -11,7 +11,7 @@ from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.vault.summary_wire import CosignersReply
+from p2pledger.records.wire.summary_wire import CosignersReply
 
 
 class Colleague(Record, frozen=True):

@@ -13,11 +13,11 @@ import trio
 
 from p2pledger.client.drafts import Draft
 from p2pledger.client.patients import patient_status
-from p2pledger.custodian.people.directory import Candidate, TypedNumber, only_one
-from p2pledger.custodian.people.staff_records import StaffDevice
-from p2pledger.custodian.service.patient_desk import PatientDesk
-from p2pledger.custodian.service.patient_index import Identifier, PeopleTable, Person
-from p2pledger.custodian.service.review_desk import ReviewDesk
+from p2pledger.custodian.patients.desk import PatientDesk
+from p2pledger.custodian.patients.directory import Candidate, TypedNumber, only_one
+from p2pledger.custodian.patients.index import Identifier, PeopleTable, Person
+from p2pledger.custodian.patients.review_desk import ReviewDesk
+from p2pledger.custodian.staff.identity_rows import StaffDevice
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.desk_recovery import RecoveryOffer
 from p2pledger.health.enrolment.status import NO_KEY

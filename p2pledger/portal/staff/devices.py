@@ -15,21 +15,21 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from p2pledger.custodian.people.staff_records import DEVICES, SHIFT_MS, StaffDevice
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
-from p2pledger.custodian.service.staff import CHECK_EVERY_S
-from p2pledger.custodian.service.staff_credentials import StaffCredentials
-from p2pledger.custodian.service.staff_list import ListedPerson
+from p2pledger.custodian.staff.credentials import StaffCredentials
+from p2pledger.custodian.staff.identity_rows import DEVICES, SHIFT_MS, StaffDevice
+from p2pledger.custodian.staff.registration import CHECK_EVERY_S
+from p2pledger.custodian.staff.staff_list import ListedPerson
 from p2pledger.health import state_keys
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.identity.stolen_keys import KeyRevoke
 from p2pledger.health.vocabulary import IdentityKind, Role
-from p2pledger.judge.node_feeds import REPLY_S
 from p2pledger.portal.registration_requests import read_registration_request
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, P2PLedgerError, Refused, Rejected, Unavailable
+from p2pledger.records.judge.node_feeds import REPLY_S
 
 TABLE = DEVICES
 APPROVED_MAX = 8

@@ -10,21 +10,21 @@ from collections.abc import Iterable, Mapping, Sequence
 import structlog
 import trio
 
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.people.staff_accounts import StaffAccounts
-from p2pledger.custodian.people.staff_records import Enrolled
-from p2pledger.custodian.service import staff
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
-from p2pledger.custodian.service.staff_list import StaffList
-from p2pledger.custodian.service.staff_names import StaffNames, name_statement
+from p2pledger.custodian.staff import registration as staff
+from p2pledger.custodian.staff.accounts import StaffAccounts
+from p2pledger.custodian.staff.console_key import console_key
+from p2pledger.custodian.staff.identity_rows import Enrolled
+from p2pledger.custodian.staff.names import StaffNames, name_statement
+from p2pledger.custodian.staff.staff_list import StaffList
 from p2pledger.portal.staff.devices import StaffDevices, all_devices
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.ids import ChainId
-from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.privacy_wire import NAME_CHARACTERS_MAX, NAMES_AT_ONCE, KeepStaffNames, StaffName
-from p2pledger.vault.wire import Done
+from p2pledger.records.wire.connection import VaultAddress, open_vault
+from p2pledger.records.wire.privacy_wire import NAME_CHARACTERS_MAX, NAMES_AT_ONCE, KeepStaffNames, StaffName
+from p2pledger.records.wire.wire import Done
 from p2pledger.wallet.keyring import OrganisationWallet
 
 _NEW_READERS_EVERY_S = 2.0

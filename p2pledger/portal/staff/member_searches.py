@@ -12,11 +12,18 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import replace
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import SALT_BYTES, commit
-from p2pledger.http.federation_wire import (
+from p2pledger.portal.gateway_client import PortalGateway
+from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
+from p2pledger.portal.staff.errors import Outage
+from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, RecordRequests
+from p2pledger.portal.staff.sign_in import SignedIn
+from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Millis, Signature
+from p2pledger.records.audit.disclosures import AccessStatement
+from p2pledger.service.http.federation_wire import (
     CHART_PATH,
     CHART_REPLY,
     FIND_PATH,
@@ -32,13 +39,6 @@ from p2pledger.http.federation_wire import (
     PatientFound,
     SealedPage,
 )
-from p2pledger.portal.gateway_client import PortalGateway
-from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
-from p2pledger.portal.staff.errors import Outage
-from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, RecordRequests
-from p2pledger.portal.staff.sign_in import SignedIn
-from p2pledger.primitives.codec import Record, decode, encode
-from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Millis, Signature
 
 _ACCESS_MS = 5 * 60_000
 _OFFERS_MAX = 3

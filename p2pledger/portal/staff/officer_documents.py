@@ -9,25 +9,25 @@ from typing import Literal
 
 import trio
 
-from p2pledger.audit.access_details import by_access
-from p2pledger.audit.accounting import ProvenLog, account
-from p2pledger.audit.csv_table import to_csv
-from p2pledger.audit.disclosures import AccessStatement, LogContext, named
-from p2pledger.audit.gaps import loss_sentences, lost_detail_sentences
-from p2pledger.audit.readers import roles_of
-from p2pledger.audit.report import to_html, to_pdf
 from p2pledger.client.partial_log import available_log, export_available_log
 from p2pledger.client.verify import VerifiedLog
-from p2pledger.custodian.service.access_details import AccessDetails
-from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.custodian.service.log_explanations import staff_in
-from p2pledger.custodian.service.staff_names import StaffNames
-from p2pledger.i18n import ENGLISH
+from p2pledger.custodian.access_log.details import AccessDetails
+from p2pledger.custodian.access_log.explanations import staff_in
+from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.emergency.reasons import EmergencyReasons
+from p2pledger.custodian.staff.names import StaffNames
+from p2pledger.health.i18n import ENGLISH
 from p2pledger.moved import names_of
 from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.records.audit.access_details import by_access
+from p2pledger.records.audit.accounting import ProvenLog, account
+from p2pledger.records.audit.csv_table import to_csv
+from p2pledger.records.audit.disclosures import AccessStatement, LogContext, named
+from p2pledger.records.audit.gaps import loss_sentences, lost_detail_sentences
+from p2pledger.records.audit.readers import roles_of
+from p2pledger.records.audit.report import to_html, to_pdf
 from p2pledger.records.vault import Vault
 
 DocumentFormat = Literal["html", "pdf", "csv", "json"]

@@ -9,8 +9,8 @@ from p2pledger.portal.staff.sign_in import SESSION_S
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.store.keys import ROW_BYTES_MAX
-from p2pledger.store.store import Store
+from p2pledger.service.database.keys import ROW_BYTES_MAX
+from p2pledger.service.database.store import Store
 
 _TABLE = "open emergencies"
 

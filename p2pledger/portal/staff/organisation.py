@@ -9,26 +9,26 @@ import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.deciding_state import copied_chain, own_row
-from p2pledger.custodian.people.directory import Candidate, PatientDirectory, TypedNumber, only_one
-from p2pledger.custodian.people.gateway_addresses import gateway_bases
-from p2pledger.custodian.people.staff_accounts import StaffAccounts
-from p2pledger.custodian.role_limits import RoleLimits, stored_role_limits
+from p2pledger.custodian.naming.gateway_addresses import gateway_bases
+from p2pledger.custodian.patients.directory import Candidate, PatientDirectory, TypedNumber, only_one
+from p2pledger.custodian.reads.deciding_state import copied_chain, own_row
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.staff_file import StaffListReader
-from p2pledger.custodian.service.staff_list import ListedPerson, StaffList
+from p2pledger.custodian.staff.accounts import StaffAccounts
+from p2pledger.custodian.staff.list_file import StaffListReader
+from p2pledger.custodian.staff.staff_list import ListedPerson, StaffList
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.health.vocabulary import Role
-from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
-from p2pledger.http.portal_wire import PortalRead, PortalStaff, SignedPortalRead
-from p2pledger.judge.chain_judge import CURRENT_S
 from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
 from p2pledger.portal.gateway_enrolment import SIGNED_FOR_MS, GatewayEnrolment
 from p2pledger.portal.staff.errors import Outage
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.judge.chain_judge import CURRENT_S
+from p2pledger.service.http.outgoing import NO_SETTINGS, Outgoing
+from p2pledger.service.http.portal_wire import PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.service.role_limits import RoleLimits, stored_role_limits
 from p2pledger.wallet.keyring import OrganisationWallet
 
 _log = structlog.get_logger()

@@ -6,7 +6,7 @@ import trio
 
 from p2pledger.custodian.emergency.store import EmergencyStore
 from p2pledger.primitives.ids import Millis
-from p2pledger.vault.discovery_wire import EmergencyNote
+from p2pledger.records.wire.discovery_wire import EmergencyNote
 
 
 @dataclass(frozen=True, slots=True)

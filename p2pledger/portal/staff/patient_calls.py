@@ -11,8 +11,8 @@ import msgspec
 from msgspec import Meta
 from starlette.requests import Request
 
-from p2pledger.custodian.people.staff_records import StaffDevice
-from p2pledger.custodian.service.review_desk import FormNeeded, OpenReview
+from p2pledger.custodian.patients.review_desk import FormNeeded, OpenReview
+from p2pledger.custodian.staff.identity_rows import StaffDevice
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.desk import DeskConsole

@@ -11,7 +11,7 @@ from typing import Any
 
 import trio
 
-from p2pledger.custodian.service.name_search import search_words, unspaced_name
+from p2pledger.custodian.patients.name_search import search_words, unspaced_name
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault

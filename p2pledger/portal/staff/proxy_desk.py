@@ -1,6 +1,6 @@
 """Register a parent or legal guardian at the desk, and witness the registrations of other organisations.
 
-`custodian/service/proxy_changes.py` keeps a request until its witness answers. `patient_calls` checks who is asking.
+`custodian/consents/proxy_changes.py` keeps a request until its witness answers. `patient_calls` checks who is asking.
 """
 
 import datetime
@@ -14,8 +14,8 @@ import trio
 from msgspec import Meta
 
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.service.proxy_changes import ChangeState, ProxyChanges, StoredChange, organisation_of
+from p2pledger.custodian.consents.proxy_changes import ChangeState, ProxyChanges, StoredChange, organisation_of
+from p2pledger.custodian.staff.console_key import console_key
 from p2pledger.health import state_keys
 from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke, decode_proxy
 from p2pledger.health.consent.proxy_rules import rules_of
@@ -24,8 +24,8 @@ from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
-from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.proxy_wire import (
+from p2pledger.records.wire.connection import VaultAddress, open_vault
+from p2pledger.records.wire.proxy_wire import (
     CosignProxyChange,
     DeclineProxyChange,
     ListProxyChanges,
@@ -34,7 +34,7 @@ from p2pledger.vault.proxy_wire import (
     ProxySignatureReply,
     WitnessRequest,
 )
-from p2pledger.vault.wire import MEMBER_FRAME_BYTES_MAX, Answer, Done
+from p2pledger.records.wire.wire import MEMBER_FRAME_BYTES_MAX, Answer, Done
 
 R = TypeVar("R", bound=Answer)
 CHANGE_MS = 14 * 24 * 3600 * 1000

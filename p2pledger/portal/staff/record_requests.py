@@ -27,19 +27,18 @@ import trio
 from msgspec import Meta
 from msgspec.structs import replace
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.client import RequestableRecords
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.people.staff_records import StaffDevice
-from p2pledger.custodian.service.chart_pages import page_of, page_within, windows_within
-from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.coverage import CoverageQuery
-from p2pledger.custodian.service.external_readers import ReaderDirectory
-from p2pledger.custodian.service.reader_judge import ReaderJudge
+from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.reads.chart_pages import page_of, page_within, windows_within
+from p2pledger.custodian.reads.coverage import CoverageQuery
+from p2pledger.custodian.reads.external_readers import ReaderDirectory
+from p2pledger.custodian.reads.reader_judge import ReaderJudge
+from p2pledger.custodian.staff.console_key import console_key
+from p2pledger.custodian.staff.identity_rows import StaffDevice
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.health_wire.api import Hello
+from p2pledger.health.wire.api import Hello
 from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import CANNOT_COSIGN
 from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
@@ -59,11 +58,12 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.reader import ask_for
 from p2pledger.records.staff_access import SESSION_MS, unknown_record
 from p2pledger.records.tickets import Ticket
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import (
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.custodian_wire import (
     IDENTIFIER_MAX,
     AllowedPart,
     AllowedReply,
@@ -73,9 +73,9 @@ from p2pledger.vault.custodian_wire import (
     PageReply,
     SummaryPageReply,
 )
-from p2pledger.vault.discovery_wire import EmergencyNote, ReadEmergencyNote
-from p2pledger.vault.summary_wire import CosignersReply, FindCosigners, ListPage, ListSummaryPage, Windows
-from p2pledger.vault.wire import Answer, Done, FetchRecords, Question, RecordsReply
+from p2pledger.records.wire.discovery_wire import EmergencyNote, ReadEmergencyNote
+from p2pledger.records.wire.summary_wire import CosignersReply, FindCosigners, ListPage, ListSummaryPage, Windows
+from p2pledger.records.wire.wire import Answer, Done, FetchRecords, Question, RecordsReply
 from p2pledger.wallet.keyring import PersonKeys
 
 R = TypeVar("R", bound=Answer)

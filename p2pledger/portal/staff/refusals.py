@@ -13,7 +13,7 @@ from p2pledger.chain.transaction import Body
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.requests import FAULTS
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health_wire.dry_run_api import CheckPolicies, PoliciesReply
+from p2pledger.health.wire.dry_run_api import CheckPolicies, PoliciesReply
 from p2pledger.primitives.limits import NONCE_WINDOW
 
 REPEAT_S = 600

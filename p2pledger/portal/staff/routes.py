@@ -22,11 +22,9 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
-from p2pledger.audit.csv_table import separator_for
-from p2pledger.custodian.people.naming import STAFF_SERVER, check_at_start, require_sign_in
-from p2pledger.custodian.people.staff_records import StaffDevice
-from p2pledger.custodian.service.shared_identities import SharedIdentities
-from p2pledger.http.health import health_routes
+from p2pledger.custodian.naming.naming import STAFF_SERVER, check_at_start, require_sign_in
+from p2pledger.custodian.patients.shared_identities import SharedIdentities
+from p2pledger.custodian.staff.identity_rows import StaffDevice
 from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.bodies import BODY_BYTES_MAX, read_body
@@ -65,10 +63,12 @@ from p2pledger.primitives.errors import (
     StoreError,
     Unavailable,
 )
+from p2pledger.records.audit.csv_table import separator_for
 from p2pledger.records.vault import Vault
-from p2pledger.store.errors import StoreUnavailable, StoreUnreachable
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.naming_wire import SignIn
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.naming_wire import SignIn
+from p2pledger.service.database.errors import StoreUnavailable, StoreUnreachable
+from p2pledger.service.http.health import health_routes
 
 T = TypeVar("T")
 CLOSE_WAIT_S = 5.0

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import structlog
 import trio
 
-from p2pledger.custodian.service.staff_searches import StaffSearch, StaffSearches
+from p2pledger.custodian.access_log.staff_searches import StaffSearch, StaffSearches
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.errors import InvalidInput, StoreError

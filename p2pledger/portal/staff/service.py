@@ -12,13 +12,9 @@ from p2pledger.client.validator_addresses import with_published_validators
 from p2pledger.custodian.daemon import cached_members
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.service.database import custodian_of, open_tables
-from p2pledger.custodian.upkeep import emergency_store
-from p2pledger.http.client import client
-from p2pledger.http.outgoing import Outgoing
-from p2pledger.http.service import port_config, serve_http
-from p2pledger.http.websocket import forwarded_visitor_of
-from p2pledger.node.config import UNLISTED
-from p2pledger.node.home.home import Home
+from p2pledger.custodian.two_machines.upkeep import emergency_store
+from p2pledger.home.config import UNLISTED
+from p2pledger.home.home import Home
 from p2pledger.portal.app import portal_app
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.names import StaffName
@@ -30,8 +26,12 @@ from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.routes import ChartNetwork, staff_routes
 from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
 from p2pledger.records.vault import Vault
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.service.http.client import client
+from p2pledger.service.http.outgoing import Outgoing
+from p2pledger.service.http.service import port_config, serve_http
+from p2pledger.service.http.websocket import forwarded_visitor_of
 from p2pledger.service.runner import Service
-from p2pledger.vault.connection import VaultAddress
 from p2pledger.wallet.keyring import OrganisationWallet
 
 _PROVIDER_S = 10.0

@@ -8,13 +8,13 @@ import secrets
 from dataclasses import dataclass
 
 from p2pledger.custodian.service.database import ROW_BYTES_MAX
+from p2pledger.home.store_settings import Location
 from p2pledger.portal.staff.sign_in import SESSION_S, SignedIn
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.rows import Rows
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
 from p2pledger.wallet.keyring import Custodian
 
 SESSIONS_FILE = "staff-sessions.db"

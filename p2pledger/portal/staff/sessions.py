@@ -20,16 +20,16 @@ from starlette.requests import HTTPConnection, Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
-from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S
-from p2pledger.http.errors import NO_PROVIDER, RequestError
 from p2pledger.moved import names_of
 from p2pledger.portal.staff.errors import PassOnly
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.session_store import SignIns
 from p2pledger.portal.staff.sign_in import RETURN_PATH, CodeFlow, SignedIn
 from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
-from p2pledger.store.errors import StoreUnreachable
-from p2pledger.store.keys import StoreKeys
+from p2pledger.service.database.errors import StoreUnreachable
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S
+from p2pledger.service.http.errors import NO_PROVIDER, RequestError
 
 SIGN_IN_S = 600
 HINT_CHARACTERS_MAX = 512

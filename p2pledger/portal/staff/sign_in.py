@@ -14,15 +14,15 @@ from urllib.parse import quote_plus, urlencode, urlsplit
 
 import httpx2
 
-from p2pledger.custodian.service.staff_list import GATEWAY
-from p2pledger.http import client as http
-from p2pledger.http.auth.settings import TokensSection
-from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Provider
-from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
+from p2pledger.custodian.staff.staff_list import GATEWAY
 from p2pledger.moved import names_of
 from p2pledger.portal.names import NAME_CHARACTERS_MAX
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http import client as http
+from p2pledger.service.http.auth.settings import TokensSection
+from p2pledger.service.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Provider
+from p2pledger.service.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
 
 SESSION_S = 8 * 3600
 RETURN_PATH = "/staff/signed-in"

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
-from p2pledger.health_wire.api import Hello, InNameOf
+from p2pledger.health.wire.api import Hello, InNameOf
 from p2pledger.moved import names_of
 from p2pledger.network.connection import AccountMultiplexer, authenticated, refusal
 from p2pledger.network.conversation import Conversation
@@ -14,8 +14,8 @@ from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import PeerFault
 from p2pledger.primitives.ids import ChainId
-from p2pledger.vault.connection import ANSWER_S_MAX, VaultAddress
-from p2pledger.vault.wire import ANSWER, MEMBER_FRAME_BYTES_MAX, Answer, Failed, Question
+from p2pledger.records.wire.connection import ANSWER_S_MAX, VaultAddress
+from p2pledger.records.wire.wire import ANSWER, MEMBER_FRAME_BYTES_MAX, Answer, Failed, Question
 
 R = TypeVar("R", bound=Answer)
 

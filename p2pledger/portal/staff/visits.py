@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import msgspec
 import trio
 
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.service.staff_credentials import personal_group
+from p2pledger.custodian.staff.console_key import console_key
+from p2pledger.custodian.staff.credentials import personal_group
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ActorOpening, actor_commit, decode_consent
 from p2pledger.portal.staff.organisation import Employer
@@ -22,8 +22,8 @@ from p2pledger.portal.staff.vault_client import open_vault_session
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, signed_bytes, tagged_hash
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.portal_wire import CardCheckReply, CheckCard, SignedName
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.portal_wire import CardCheckReply, CheckCard, SignedName
 
 _VAULT_S = 3.0
 """How long to wait for a vault. One that is down must not delay the charts that other hospitals can already open."""

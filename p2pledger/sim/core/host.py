@@ -23,6 +23,7 @@ from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
 from p2pledger.moved import names_of
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Height, Millis, ValidatorId
 from p2pledger.sim.byzantine_engine import disable_rollback_detection
@@ -30,7 +31,6 @@ from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.core.checker import CoreChecker
 from p2pledger.sim.core.signatures import Signatures
-from p2pledger.storage.memory import MemoryLedgerStore
 
 TURN_EVENTS_MAX = 1_000
 """The maximum number of events that one incoming event may cause at a host. More than this indicates an

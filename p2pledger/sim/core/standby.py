@@ -15,14 +15,14 @@ from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import BlockRecord, VoteRecord
 from p2pledger.consensus.messages import Message, slot
 from p2pledger.engine.ports import LedgerWrite, PutJournal, TakeJournal
+from p2pledger.node.signer.double_sign_guard import DoubleSignGuard
+from p2pledger.node.signer.journal_updates import JournalUpdates
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import BlockHash, Bytes16
-from p2pledger.signer.double_sign_guard import DoubleSignGuard
-from p2pledger.signer.journal_updates import JournalUpdates
 from p2pledger.sim.core.campaign import HEIGHTS, CoreResult, draw_faults, run_world
 from p2pledger.sim.core.host import Host, HostSurroundings
 from p2pledger.sim.core.world import Core, CoreFaults
-from p2pledger.storage.memory import MemoryLedgerStore
 
 ASK_MS = 100
 """The interval at which a standby copy checks whether it may take over."""

@@ -12,12 +12,12 @@ from p2pledger.health.access.leases import LEASE, NO_SCOPE, LeaseClose
 from p2pledger.health.consent.proxy_rules import ConfidentialAge, ProxyRule, ProxyRuleVote
 from p2pledger.health.consent.restrictions import PermissionGrant, Restrict
 from p2pledger.health.deployed import catalogue
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Millis
-from p2pledger.rules import KNOWN
 from p2pledger.sim.checker.consents.policies import CONDITIONS_MAX, TEMPLATE
 from p2pledger.sim.checker.consents.registry import RESTRICTIONS_FROM
 from p2pledger.sim.clinic import Person

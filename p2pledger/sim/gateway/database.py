@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.home.store_settings import Location
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
 
 Moment = Literal["before a read", "before a commit", "after a commit"]
 _KEYS = StoreKeys.derive(bytes(32), "gateway")

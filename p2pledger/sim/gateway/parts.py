@@ -28,15 +28,15 @@ from p2pledger.gateway.stores import Stores
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.identity import directory
-from p2pledger.health_wire.api import GetLog, LogReply
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
+from p2pledger.health.wire.api import GetLog, LogReply
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.state.view import StateView
-from p2pledger.store.store import Store
 from p2pledger.wallet.keyring import PersonKeys
 
 ISSUER = "https://idp.example"

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, cast
 import trio
 
 from p2pledger.primitives.errors import P2PLedgerError, StoreError, Unavailable
+from p2pledger.service.database.errors import CommitUnknown, StoreUnreachable
 from p2pledger.sim.checker.journal import Asked
 from p2pledger.sim.clinic import hospital_of
 from p2pledger.sim.gateway import parts
@@ -15,7 +16,6 @@ from p2pledger.sim.gateway.database import FaultyStore, Moment, SharedDatabase
 from p2pledger.sim.gateway.staff import GatewayHospital
 from p2pledger.sim.whole.nodes import Nodes
 from p2pledger.state.view import StateView
-from p2pledger.store.errors import CommitUnknown, StoreUnreachable
 
 if TYPE_CHECKING:
     from p2pledger.sim.world import World

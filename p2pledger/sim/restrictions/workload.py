@@ -19,11 +19,11 @@ from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.health.identity import credentials, directory
 from p2pledger.health.identity.directory import IdentityResume
 from p2pledger.health.policies.conditions import conditions_of
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.ids import Millis
-from p2pledger.rules import KNOWN
 from p2pledger.sim.checker.consents.policies import CONDITIONS_MAX, POLICY, TEMPLATE
 from p2pledger.sim.checker.consents.registry import RESTRICTIONS_FROM
 from p2pledger.sim.clinic import HOUR_MS, Person

@@ -13,6 +13,7 @@ from p2pledger.execution.logs import line_key, split_line_key
 from p2pledger.health.access.log_format import PatientLogs
 from p2pledger.node.maintenance.archives import opened_archive
 from p2pledger.node.node import MemberNode
+from p2pledger.node.storage.archives import archives_in
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
@@ -21,7 +22,6 @@ from p2pledger.sim.checker.retention import Policy, StoredBlock
 from p2pledger.sim.store_reports import report_lines, root_key
 from p2pledger.sim.whole.damage import forge_line
 from p2pledger.state.view import NOTHING
-from p2pledger.storage.archives import archives_in
 
 
 class Auditor:

@@ -11,13 +11,13 @@ from p2pledger.engine.lines.store import chunk_start
 from p2pledger.engine.messages import ChunkCopy, ChunksReply, LinesReply, parse_message
 from p2pledger.engine.ports import StateStore
 from p2pledger.health.access.log_format import PatientLogs
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
+from p2pledger.node.storage.write_ahead_log import LOG_NAME
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import UnusableStore
 from p2pledger.sim.whole.disk import SECTOR
 from p2pledger.sim.whole.trouble import Forgery
-from p2pledger.storage.write_ahead_log import LOG_NAME
 
 ROWS_DAMAGED = 3
 _LOGS = PatientLogs()

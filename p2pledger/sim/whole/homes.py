@@ -6,11 +6,12 @@ from functools import cache
 from pathlib import Path
 
 from p2pledger.chain.genesis import OrganisationKind, Parameters
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.home.config import ClientSection, Config, NodeSection, P2PSection, RetentionSection, VerifySection
+from p2pledger.home.home import Home, NodeKeys
+from p2pledger.home.layout import Layout
 from p2pledger.network.certificates import make_certificate
 from p2pledger.node.application import absolute, name_of
-from p2pledger.node.config import ClientSection, Config, NodeSection, P2PSection, RetentionSection, VerifySection
-from p2pledger.node.home.home import Home, Layout, NodeKeys
-from p2pledger.rules import KNOWN
 from p2pledger.sim.consortium import Consortium, found
 from p2pledger.sim.references import BUILT_IN, build_workload
 from p2pledger.sim.workload import Workload, first_rules_of, load_workload

@@ -17,13 +17,15 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import BlockExecuted, EngineEvent, FromPeer, Now
 from p2pledger.engine.ports import LedgerStore, LedgerWrite, LetGo, PutBody, StateFlush, StateStore, Thin
 from p2pledger.engine.statesync.install import TARGET
+from p2pledger.home.home import Home
 from p2pledger.network.link import RECEIVE_BYTES
 from p2pledger.node.client_port.submissions import SUBMISSIONS_MAX
 from p2pledger.node.driver import INBOX_HIGH, Driver
 from p2pledger.node.environment import NodeEnvironment
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import Stores, opened_stores
 from p2pledger.node.node import MemberNode
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.write_ahead_log import LOG_NAME
 from p2pledger.node.verifier import BATCHES_PER_NODE, VOTES_PER_NODE
 from p2pledger.primitives import limits
 from p2pledger.primitives.durations import DAY_MS
@@ -38,8 +40,6 @@ from p2pledger.sim.whole.memory_network import TICK_S, MemoryNetwork, MemoryTran
 from p2pledger.sim.whole.trace import RunRecorder, kind_of
 from p2pledger.sim.whole.trouble import CALM, Hazards
 from p2pledger.state.view import Writes
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.write_ahead_log import LOG_NAME
 
 __all__ = ["RUNNING", "Hazards", "Machine", "WallClock", "first_of", "name_of"]
 

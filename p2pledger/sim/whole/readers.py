@@ -11,8 +11,8 @@ from p2pledger.health.access.leases import is_lease
 from p2pledger.health.consent.contracts import AccessRequest, decode_consent
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.health.identity import directory
-from p2pledger.health_wire.lease_api import LeasesChanged, WatchLeases
-from p2pledger.health_wire.patient_api import ConsentStateReply, GetConsentState
+from p2pledger.health.wire.lease_api import LeasesChanged, WatchLeases
+from p2pledger.health.wire.patient_api import ConsentStateReply, GetConsentState
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import P2PLedgerError

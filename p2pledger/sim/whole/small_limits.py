@@ -12,9 +12,9 @@ from unittest.mock import patch
 from p2pledger.engine import certificates, retention
 from p2pledger.health.access import migration
 from p2pledger.node.home import stores
+from p2pledger.node.storage import log_file
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives import limits
-from p2pledger.storage import log_file
-from p2pledger.storage.state_store import LmdbStateStore
 
 _SYNC_RANGE_BLOCKS = limits.WINDOW_MAX + 1
 _LOG_BYTES = 24 * log_file.PAGE

@@ -11,7 +11,7 @@ from p2pledger.consensus.journal import VoteRecord
 from p2pledger.engine.events import BlockExecuted
 from p2pledger.engine.ports import LedgerWrite, PutJournal, StateFlush
 from p2pledger.execution.execute import NOT_INDEXED
-from p2pledger.health_wire.api import LogReply, ReceiptReply, Reply
+from p2pledger.health.wire.api import LogReply, ReceiptReply, Reply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.ids import AccountKey, Nonce, TransactionId

@@ -13,11 +13,11 @@ import trio
 from p2pledger.cli.common.connection import own_node
 from p2pledger.client.access_marks import stem_of
 from p2pledger.client.ledger import open_ledger
+from p2pledger.custodian.patients.index import PeopleTable
 from p2pledger.custodian.service.database import open_tables
-from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.health import state_keys
 from p2pledger.health.access.leases import LEASE, closes_in, is_opening
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.wallet.keyring import Custodian
 from tests.hospital.two_machines.installation import HOME
 from tests.hospital.two_machines.load import values_in

@@ -16,8 +16,8 @@ from anycorn.config import Config
 
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import R4Server
-from p2pledger.http.server import serve_at
-from p2pledger.node.settings_editor import store_setting
+from p2pledger.home.settings_editor import store_setting
+from p2pledger.service.http.server import serve_at
 from tests import s3
 from tests.guide import Guide
 from tests.hospital.two_machines import load, network

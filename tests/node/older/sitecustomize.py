@@ -4,6 +4,6 @@ from importlib import import_module
 
 vars(import_module("p2pledger.chain.block"))["PROTOCOL_VERSION"] = 1  # before other modules take it from there
 vars(import_module("p2pledger.chain.block"))["FINAL_VERSION"] = 1
-_known = import_module("p2pledger.rules").KNOWN
+_known = import_module("p2pledger.health.protocol_versions").KNOWN
 for _version in _known.keys() - {1}:
     del _known[_version]

@@ -21,24 +21,24 @@ from p2pledger.health.access import quotas
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers
 from p2pledger.health.identity.membership import OrganisationResume, OrganisationSuspend
 from p2pledger.health.key_release import policy
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.health.threshold.dkg import CeremonyId
 from p2pledger.health.threshold_key import key_duties
-from p2pledger.health_wire.api import NODE, GetCondition, GetShares, JudgeReply, Reply, Request, Submit, SubmitMany
-from p2pledger.health_wire.copy_api import FollowRows
-from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply, JudgeAccess
-from p2pledger.health_wire.lease_api import LeaseQuery
+from p2pledger.health.wire.api import NODE, GetCondition, GetShares, JudgeReply, Reply, Request, Submit, SubmitMany
+from p2pledger.health.wire.copy_api import FollowRows
+from p2pledger.health.wire.dry_run_api import Foresee, Foreseen, ForeseeReply, JudgeAccess
+from p2pledger.health.wire.lease_api import LeaseQuery
+from p2pledger.home.home import Home
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.row_feed import RowFeed
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height
-from p2pledger.rules import KNOWN
 from p2pledger.state import tree
 from p2pledger.state.view import Writes
-from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.wallet.consents import revoke_consent
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.privacy.harness.addresses import NODE_PORTS

@@ -7,34 +7,34 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.audit.access_details import action_of
 from p2pledger.client.access_marks import shown_in_outage_ms, stem_of
 from p2pledger.client.links import Links, Node
 from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.custodian.access_log.details import AccessDetails
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.console_key import console_key
-from p2pledger.custodian.service import staff
-from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.staff import registration as staff
+from p2pledger.custodian.staff.console_key import console_key
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health.access import log
 from p2pledger.health.access.leases import CLOSE
 from p2pledger.health.records.commitments import RecordRef, record_handle
-from p2pledger.judge.state_copy import StateCopy, copy_keys
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.audit.access_details import action_of
+from p2pledger.records.judge.state_copy import StateCopy, copy_keys
+from p2pledger.records.objects.objects import MemoryStore
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import RecordService
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.service import Caller, vault_port
-from p2pledger.vault.wire import Answer, FetchRecords, Question
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.records.wire.service import Caller, vault_port
+from p2pledger.records.wire.wire import Answer, FetchRecords, Question
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.privacy.harness import addresses
 from tests.privacy.harness.chain import Chain

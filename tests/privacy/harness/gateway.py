@@ -26,13 +26,13 @@ from p2pledger.gateway.serve import run, run_patient_gateway
 from p2pledger.gateway.sources.remote import RemoteGateway, RemoteGatewayReader
 from p2pledger.gateway.store import spool_location
 from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
-from p2pledger.http.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
-from p2pledger.node.home.home import load_seed
+from p2pledger.home.home import load_seed
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.wallet.keyring import Persona
 from tests.privacy.harness import addresses
 from tests.privacy.harness.custodian import Custodian

@@ -11,10 +11,10 @@ import msgspec
 import trio
 
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
-from p2pledger.custodian.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.demo.issuer import Issuer
 from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.service.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.wallet.keyring import Persona
 from tests.privacy.harness import addresses, gateway, resources, web
 from tests.privacy.harness.chain import Chain, founded, start_nodes

@@ -5,18 +5,18 @@ from collections.abc import Callable
 from functools import cached_property
 
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.service.patient_desk import PaperForm, PatientDesk
-from p2pledger.custodian.service.patient_index import identifiers_in
-from p2pledger.fhir.pcf import FOREVER_MS
+from p2pledger.custodian.patients.desk import PaperForm, PatientDesk
+from p2pledger.custodian.patients.index import identifiers_in
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import role_handle
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.health.consent.restrictions import NamedReader, Restrict
 from p2pledger.health.enrolment.claims import IssuedCode
+from p2pledger.health.fhir.pcf import FOREVER_MS
 from p2pledger.primitives.crypto import sha256
 from p2pledger.records.emergency import seal_summary
-from p2pledger.vault.enrolment_wire import PatientEntry
+from p2pledger.records.wire.enrolment_wire import PatientEntry
 from p2pledger.wallet.claims import claim_operation
 from p2pledger.wallet.consents import RepresentedPatient, Scope, grant_consent, issue_credential, revoke_consent
 from p2pledger.wallet.enrolment import objection, offer_claim

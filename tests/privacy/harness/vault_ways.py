@@ -12,11 +12,10 @@ from p2pledger.client import open_ledger
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.client import RequestableRecords
-from p2pledger.custodian.role_limits import RoleLimits, stored_role_limits
-from p2pledger.custodian.service.chart_pages import page_within
-from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.release_judge import WITHHELD
-from p2pledger.fhir.compartments import CLASSES
+from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.reads.chart_pages import page_within
+from p2pledger.custodian.reads.release_judge import WITHHELD
+from p2pledger.health.fhir.compartments import CLASSES
 from p2pledger.health.identity.credentials import credentials_of
 from p2pledger.health.key_release import policy
 from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
@@ -24,9 +23,10 @@ from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import OpenedRecord, ask_for, read_records, read_unrefused
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.vault.custodian_wire import PageReply
-from p2pledger.vault.proxy_wire import DraftProxyRead, ProxyReadReply
-from p2pledger.vault.summary_wire import ListSummaryPage, RecordWindow
+from p2pledger.records.wire.custodian_wire import PageReply
+from p2pledger.records.wire.proxy_wire import DraftProxyRead, ProxyReadReply
+from p2pledger.records.wire.summary_wire import ListSummaryPage, RecordWindow
+from p2pledger.service.role_limits import RoleLimits, stored_role_limits
 from p2pledger.wallet.keyring import Persona
 from tests.privacy.harness import web
 from tests.privacy.harness.custodian import Custodian

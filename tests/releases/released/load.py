@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 
 import trio
+from p2pledger.vault.connection import VaultAddress
 
 from p2pledger.client import Node, OrganisationWallet, Unavailable, VerifiedGenesis, Wallet, open_ledger, parse_genesis
 from p2pledger.client.timeouts import ClientTimeouts
@@ -21,7 +22,6 @@ from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import ask_for, read_records
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.vault.connection import VaultAddress
 from p2pledger.wallet.consents import ConsentCard, decision_of, grant_consent, register_identity, request_access
 
 PAUSE_S = 2

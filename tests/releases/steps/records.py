@@ -6,14 +6,14 @@ from p2pledger.health.records import erasure
 from p2pledger.health.records.commitments import RecordRef, scope_commit
 from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.health.records.versions import RecordSupersede, Revision
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.long_term import LongTerm, LongTermHolder
+from p2pledger.health.threshold.participant import Participant, seeded
 from p2pledger.health.threshold_key import key_duties
 from p2pledger.health.threshold_key.contracts import LtsComplaint, active_key, ceremony_of
 from p2pledger.health.threshold_key.key_keeper import SecretName
 from p2pledger.health.threshold_key.share_reports import HeldShare, ShareReport, proof_context
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.long_term import LongTerm, LongTermHolder
-from p2pledger.threshold.participant import Participant, seeded
 from tests.releases.chain import Chain, Member
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.world import batch

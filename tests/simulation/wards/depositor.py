@@ -7,11 +7,11 @@ from p2pledger.health.key_release import deposit_check
 from p2pledger.health.key_release.deposit_keeper import DepositKeeper, WriteDepositKey
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import RecordOpening
+from p2pledger.health.threshold.one_time import OneTimeHolder
 from p2pledger.health.threshold_key.key_keeper import LogKeeperEvent, Send
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView
-from p2pledger.threshold.one_time import OneTimeHolder
 
 if TYPE_CHECKING:
     from tests.simulation.wards.holder import KeyHolder

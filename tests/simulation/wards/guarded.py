@@ -26,16 +26,16 @@ from p2pledger.health.identity.guardian_state import (
     unfreeze_bytes,
 )
 from p2pledger.health.key_release.recovery_release import RecoverRequest, RecoveryOpening, recovery_label
+from p2pledger.health.threshold import key_release
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis, TransactionId
 from p2pledger.sim.consortium import seeded_key
 from p2pledger.state.view import StateView
-from p2pledger.threshold import key_release
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.participant import seeded
 from tests.simulation.clinic import HOUR_MS, PATIENTS, Person, hospital_of
 from tests.simulation.wards.questions import Question, ask_all, ask_some, some_state
 

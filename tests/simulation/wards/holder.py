@@ -16,6 +16,10 @@ from p2pledger.health.key_release import deposit_check, deposits, policy, recove
 from p2pledger.health.key_release.deposit_check import VerifiedDeposit
 from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry
 from p2pledger.health.key_release.recovery_release import ShareRequest
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.long_term import LongTermHolder
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH, OneTimeHolder, read_capsule
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import LtsDeal
 from p2pledger.health.threshold_key.key_keeper import (
@@ -34,10 +38,6 @@ from p2pledger.health.threshold_key.key_keeper import (
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 from p2pledger.sim.checker.releases import Ref, Share
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.long_term import LongTermHolder
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH, OneTimeHolder, read_capsule
-from p2pledger.threshold.participant import seeded
 from tests.simulation.wards.depositor import Depositor
 from tests.simulation.wards.disk import Disk
 

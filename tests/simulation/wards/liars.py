@@ -13,22 +13,22 @@ from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.health.key_release.recovery_release import RecoverRequest, ShareRequest
 from p2pledger.health.records import batches
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.threshold import key_release
+from p2pledger.health.threshold.capsule import check_capsule
+from p2pledger.health.threshold.dkg import Deal
+from p2pledger.health.threshold.encryption import BoxSecret, seal
+from p2pledger.health.threshold.group import base_times, random_scalar, times
+from p2pledger.health.threshold.key_release import ShareHolder, share_context
+from p2pledger.health.threshold.long_term import LongTermHolder, ReleasedShare
+from p2pledger.health.threshold.one_time import OneTimeHolder
+from p2pledger.health.threshold.participant import seeded
+from p2pledger.health.threshold.proofs import prove_equal_logs
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import LtsComplaint, LtsDeal, LtsInit, LtsJustify
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
 from p2pledger.state.view import StateView
-from p2pledger.threshold import key_release
-from p2pledger.threshold.capsule import check_capsule
-from p2pledger.threshold.dkg import Deal
-from p2pledger.threshold.encryption import BoxSecret, seal
-from p2pledger.threshold.group import base_times, random_scalar, times
-from p2pledger.threshold.key_release import ShareHolder, share_context
-from p2pledger.threshold.long_term import LongTermHolder, ReleasedShare
-from p2pledger.threshold.one_time import OneTimeHolder
-from p2pledger.threshold.participant import seeded
-from p2pledger.threshold.proofs import prove_equal_logs
 from tests.simulation.clinic import hospital_of
 from tests.simulation.wards.holder import Answer, KeyHolder, sharing_of
 

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposits import DepositTable
+from p2pledger.health.threshold.one_time import OneTime, read_capsule
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
-from p2pledger.threshold.one_time import OneTime, read_capsule
 from tests.simulation.clinic import PATIENTS
 from tests.simulation.wards.liars import FalseWitness
 from tests.simulation.wards.questions import Chart, ask_some, some_state

@@ -10,6 +10,12 @@ from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.records.commitments import RecordLeaf, prove_record
+from p2pledger.health.threshold import key_release
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.key_release import TooFewShares
+from p2pledger.health.threshold.long_term import LongTerm
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH, OneTime
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
@@ -17,12 +23,6 @@ from p2pledger.primitives.ids import Bytes16
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.checker.releases import Ref
 from p2pledger.state.view import StateView
-from p2pledger.threshold import key_release
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.key_release import TooFewShares
-from p2pledger.threshold.long_term import LongTerm
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH, OneTime
 from tests.simulation.wards.holder import Answer, Reply
 
 if TYPE_CHECKING:

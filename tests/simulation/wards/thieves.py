@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.long_term import LongTerm
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import ChainId
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.long_term import LongTerm
-from p2pledger.threshold.participant import seeded
 from tests.simulation.clinic import hospital_of
 from tests.simulation.wards.holder import Answer
 from tests.simulation.wards.one_time_charts import newest_dealt_to

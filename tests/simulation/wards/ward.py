@@ -17,6 +17,12 @@ from p2pledger.health.identity.directory import IdentityResume
 from p2pledger.health.key_release import policy
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
 from p2pledger.health.records.commitments import RecordLeaf, RecordRef, record_root, scope_commit
+from p2pledger.health.threshold import key_release
+from p2pledger.health.threshold.dkg import Ceremony, Phase
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.long_term import LongTerm
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH, OneTime
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.key_keeper import CeremonyRequest
 from p2pledger.primitives import limits
@@ -26,12 +32,6 @@ from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis, TransactionId
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.state.view import StateView
-from p2pledger.threshold import key_release
-from p2pledger.threshold.dkg import Ceremony, Phase
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.long_term import LongTerm
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH, OneTime
-from p2pledger.threshold.participant import seeded
 from tests.simulation.clinic import COMPARTMENTS, HOUR_MS, PATIENTS, Clinic, Person, hospital_of
 from tests.simulation.wards import erasures
 from tests.simulation.wards.guarded import Guarding

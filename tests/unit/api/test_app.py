@@ -11,14 +11,14 @@ from prometheus_client import CollectorRegistry
 from starlette.responses import Response
 from trio.testing import wait_all_tasks_blocked
 
-from p2pledger.api import limits
-from p2pledger.api.app import api_app
-from p2pledger.api.handlers import Handlers
-from p2pledger.api.problems import PROBLEMS
-from p2pledger.api.tokens import TokenFile
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.sdk.calls import Calls
 from p2pledger.sdk.journal import CallJournal
+from p2pledger.sdk.server import limits
+from p2pledger.sdk.server.app import api_app
+from p2pledger.sdk.server.handlers import Handlers
+from p2pledger.sdk.server.problems import PROBLEMS
+from p2pledger.sdk.server.tokens import TokenFile
 from tests.unit.sdk.test_journal import BOOK, CHAIN
 
 

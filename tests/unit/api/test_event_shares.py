@@ -7,9 +7,9 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from p2pledger.api.handlers import Handlers
-from p2pledger.api.tokens import TokenFile
 from p2pledger.sdk.events import EventStreams
+from p2pledger.sdk.server.handlers import Handlers
+from p2pledger.sdk.server.tokens import TokenFile
 from tests.unit.api.test_app import client_of
 
 

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from p2pledger.api.tokens import TokenFile
 from p2pledger.cli.main import root
+from p2pledger.home.files import put_private
 from p2pledger.primitives.errors import ConfigError, InvalidInput
-from p2pledger.storage.files import put_private
+from p2pledger.sdk.server.tokens import TokenFile
 
 
 def token(folder, *words):

@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from p2pledger.api.values import Schemas, key_to_json, object_from_json, to_json
 from p2pledger.contracts.values import INT
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.sdk.server.values import Schemas, key_to_json, object_from_json, to_json
 
 
 def read(value):

@@ -14,13 +14,13 @@ from fontTools.fontBuilder import FontBuilder
 from fontTools.pens.ttGlyphPen import TTGlyphPen
 from msgspec.structs import replace
 
-from p2pledger.audit.accounting import ORAL_MS_MAX, Accounting, ProvenLog, Suspension, account
-from p2pledger.audit.csv_table import COLUMNS, to_csv
-from p2pledger.audit.disclosures import PART2_NOTICE, AccessStatement, DescribedLine
-from p2pledger.audit.report import to_html, to_pdf
 from p2pledger.client.times import years_before
 from p2pledger.health.records.commitments import commit
 from p2pledger.primitives.errors import Code, InvalidInput
+from p2pledger.records.audit.accounting import ORAL_MS_MAX, Accounting, ProvenLog, Suspension, account
+from p2pledger.records.audit.csv_table import COLUMNS, to_csv
+from p2pledger.records.audit.disclosures import PART2_NOTICE, AccessStatement, DescribedLine
+from p2pledger.records.audit.report import to_html, to_pdf
 from tests.unit.client.papers import (
     CHAIN,
     CUSTODIAN,

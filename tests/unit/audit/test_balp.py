@@ -9,10 +9,10 @@ import pytest
 from fhir.resources.R4B.auditevent import AuditEvent
 from fhir.resources.R4B.bundle import Bundle
 
-from p2pledger.audit.balp import audit_bundle, audit_events
-from p2pledger.audit.disclosures import PART2_NOTICE, DescribedLine
 from p2pledger.health.access.log import LogLine
 from p2pledger.primitives.errors import Code
+from p2pledger.records.audit.balp import audit_bundle, audit_events
+from p2pledger.records.audit.disclosures import PART2_NOTICE, DescribedLine
 from tests.unit.client.papers import CHAIN, CUSTODIAN, card, consent, line, released, rows_of, slip
 
 FOLDER = Path(__file__).parent / "balp"

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from p2pledger.audit.csv_table import separator_for, table
+from p2pledger.records.audit.csv_table import separator_for, table
 
 
 def test_a_table_has_a_byte_order_mark_and_quotes_either_separator() -> None:

@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.audit.exposures import ExposureSearch
 from p2pledger.client.log_gaps import PartialLog
 from p2pledger.health.consent.contracts import Consent, PolicyException, actor_commit
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.primitives.errors import Code
+from p2pledger.records.audit.exposures import ExposureSearch
 from tests.unit.client.papers import NOON, consent, line, released
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import FOREVER_MS, PID, opening

@@ -6,13 +6,13 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.audit.extracts import ExtractProofs, ask_extract, extract_of, is_extract, verify_extract
+from p2pledger.applications.extracts import ExtractProofs, ask_extract, extract_of, is_extract, verify_extract
+from p2pledger.applications.trials import history
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import organisation_by_key
 from p2pledger.health.medicines.contracts import PackPut, UnitsCommission, UnitsDispense
 from p2pledger.health.vitals import VitalsAnchor
 from p2pledger.primitives.errors import Code, ProofError
-from p2pledger.trials import history
 from tests.unit.client.chain import Chain
 from tests.unit.execution.ledger import id16
 from tests.unit.health.medicines import short, units

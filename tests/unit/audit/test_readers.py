@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 from msgspec.structs import replace as replace_reply
 
-from p2pledger.audit.readers import readers_in, roles_of
-from p2pledger.health_wire.api import GetState, Reply, Request
+from p2pledger.health.wire.api import GetState, Reply, Request
+from p2pledger.records.audit.readers import readers_in, roles_of
 from tests.consents import actors, consent, permit
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of

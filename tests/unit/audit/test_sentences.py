@@ -9,16 +9,16 @@ from typing import Any, get_args
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.audit import document_terms
-from p2pledger.audit.disclosures import PART2_NOTICE
-from p2pledger.audit.report import html_in, pdf_in
-from p2pledger.audit.sentences import Explainer
 from p2pledger.client.releases import NOTHING_RELEASED
-from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.health.consent.contracts import ActorOpening
+from p2pledger.health.fhir.pcf import FOREVER_MS
+from p2pledger.health.i18n import ENGLISH, LANGUAGES, Language
 from p2pledger.health.vocabulary import BasisKind, ErasureBasis, Role
-from p2pledger.i18n import ENGLISH, LANGUAGES, Language
 from p2pledger.primitives.errors import Code
+from p2pledger.records.audit import document_terms
+from p2pledger.records.audit.disclosures import PART2_NOTICE
+from p2pledger.records.audit.report import html_in, pdf_in
+from p2pledger.records.audit.sentences import Explainer
 from tests.unit.audit.test_accounting import accounted, legal
 from tests.unit.client.papers import NOON, PART, READER, card, consent, line, released, rows_of
 from tests.unit.health.world import PID

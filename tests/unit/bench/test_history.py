@@ -10,12 +10,12 @@ from bench.population import Population
 from p2pledger.chain.batch import check_batch, parse_batch
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.demo.cluster import Cluster
-from p2pledger.node.home.home import Home
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.home.home import Home
 from p2pledger.node.home.stores import opened_stores
 from p2pledger.node.maintenance.resync import stopped
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import KNOWN
 
 
 @pytest.fixture

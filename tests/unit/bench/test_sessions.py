@@ -12,7 +12,7 @@ from bench.client import Client
 from bench.load_plan import NEVER, ClientPlan, PlanItem, SessionPlan, TimingLog
 from bench.sessions import LedgerSession
 from p2pledger.execution.windows import EMPTY, WINDOW
-from p2pledger.health_wire.api import AwaitReceipt, ReceiptReply, SubmitMany
+from p2pledger.health.wire.api import AwaitReceipt, ReceiptReply, SubmitMany
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode

@@ -2,7 +2,7 @@
 
 from itertools import chain, islice
 
-from p2pledger.chaos.plan import ALONE, KINDS, faults, moments
+from p2pledger.demo.chaos.plan import ALONE, KINDS, faults, moments
 
 
 def test_a_seed_draws_the_same_faults_again() -> None:

@@ -1,6 +1,6 @@
 """What the clients of `make chaos` would notice."""
 
-from p2pledger.chaos.checks import differences
+from p2pledger.demo.chaos.checks import differences
 
 
 def test_lost_and_repeated_transactions_are_named() -> None:

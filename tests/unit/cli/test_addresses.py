@@ -12,12 +12,12 @@ from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.cli.common.connection import Connection, NodeAddressValue
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.custodian.daemon import custodians, holders_of
+from p2pledger.health.protocol_versions import three
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import init_member, install_genesis
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import three
+from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.sdk.lookups import vault_address
-from p2pledger.vault.connection import VaultAddress
 from tests.unit.cli.town import NAMES, Town, run, said, served, town_in
 
 pytestmark = pytest.mark.slow

@@ -7,12 +7,12 @@ import json
 import pytest
 
 from p2pledger.client.time_display import moment
-from p2pledger.custodian.restore_comparison import RESTORES, Restore
+from p2pledger.custodian.access_log.staff_searches import StaffSearches
+from p2pledger.custodian.backup.restore_comparison import RESTORES, Restore
 from p2pledger.custodian.service.database import custodian_of, open_tables
-from p2pledger.custodian.service.staff_searches import StaffSearches
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.queries import log_line
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from tests.unit.cli.town import NAMES, run, said
 
 pytestmark = pytest.mark.slow

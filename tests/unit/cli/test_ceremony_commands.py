@@ -8,9 +8,10 @@ import tomllib
 import pytest
 
 from p2pledger.cli.main import main
-from p2pledger.node.home.home import Home, Layout
+from p2pledger.home.home import Home
+from p2pledger.home.layout import Layout
 from p2pledger.node.home.stores import opened_stores
-from p2pledger.storage.environment import Environment
+from p2pledger.node.storage.environment import Environment
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from p2pledger.fhir.sensitivity import SENSITIVE
+from p2pledger.health.fhir.sensitivity import SENSITIVE
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.consent_names import Names

@@ -12,8 +12,8 @@ from p2pledger.contracts import comparisons
 from p2pledger.contracts.parser import translate
 from p2pledger.health.deployed import catalogue
 from p2pledger.health.deployed.proposals import ContractPropose
+from p2pledger.health.protocol_versions import four, three
 from p2pledger.primitives.errors import Code, InvalidInput
-from p2pledger.rules import four, three
 from p2pledger.sdk.program_words import WORDS
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.cli.town import NAMES, run, said, town_in

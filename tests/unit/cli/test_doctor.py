@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from p2pledger.consensus.journal import HaltRecord
 from p2pledger.engine.diagnosis import Problem, ProblemKind
 from p2pledger.engine.ports import PutJournal
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import opened_stores
 from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.cli import town as stage
@@ -153,7 +153,7 @@ def test_a_port_that_another_program_has_is_named(silent):
 def test_a_process_that_hangs_or_was_stopped_is_named(silent):
     """It holds the lock of its home, which is not touched."""
     code = (
-        "import sys, signal; from pathlib import Path; from p2pledger.storage.home_lock import exclusive_lock\n"
+        "import sys, signal; from pathlib import Path; from p2pledger.home.home_lock import exclusive_lock\n"
         "with exclusive_lock(Path(sys.argv[1])): print('held', flush=True); signal.pause()"
     )
     command = [sys.executable, "-c", code, str(silent.layout.lock)]

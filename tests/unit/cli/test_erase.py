@@ -6,9 +6,9 @@ from importlib.resources import files
 import lmdb
 import pytest
 
-from p2pledger.custodian.restore_losses import tables_of
-from p2pledger.node.home.home import Home
-from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.custodian.backup.restore_losses import tables_of
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from tests.unit.cli.town import NAMES, Town, run, said
 
 pytestmark = pytest.mark.slow

@@ -11,17 +11,17 @@ from msgspec.structs import replace
 
 from p2pledger.client import fresh
 from p2pledger.client.links import Node
+from p2pledger.custodian.backup.restore_losses import tables_of
 from p2pledger.custodian.daemon import VaultProcess, own_store
-from p2pledger.custodian.erasure_rows import Kind, table_of
+from p2pledger.custodian.erasure.rows import Kind, table_of
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.restore_losses import tables_of
 from p2pledger.custodian.service.database import tables_beside
 from p2pledger.health import state_keys
-from p2pledger.health_wire.api import GetState
-from p2pledger.node.home.home import Home
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.health.wire.api import GetState
+from p2pledger.home.home import Home
 from p2pledger.records.batch_rows import BY_OWNER, CHECKPOINT, owner_of
 from p2pledger.records.vault import Vault
-from p2pledger.rules import KNOWN
 from tests.unit.cli.town import Town, TownNode, run, said, town_in
 
 pytestmark = pytest.mark.slow

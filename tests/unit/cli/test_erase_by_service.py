@@ -14,24 +14,24 @@ from botocore.awsrequest import AWSResponse
 
 from p2pledger.cli.common import clock
 from p2pledger.client.links import Node
-from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.backup.restore_losses import tables_of
+from p2pledger.custodian.backup.vault import Backups
+from p2pledger.custodian.checks.erasures import check_erasures
 from p2pledger.custodian.daemon import copies_of, own_vault, replicas_of
-from p2pledger.custodian.erasure_checks import check_erasures
-from p2pledger.custodian.erasure_service import Eraser
+from p2pledger.custodian.erasure.service import Eraser
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.restore_losses import tables_of
-from p2pledger.custodian.service.complaints import Complaints
+from p2pledger.custodian.patient_rights.complaints import Complaints
 from p2pledger.custodian.service.database import bucket_of, custodian_of
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.node.config import load_config
-from p2pledger.node.home.home import Home
-from p2pledger.node.settings_editor import store_setting
+from p2pledger.home.config import load_config
+from p2pledger.home.home import Home
+from p2pledger.home.settings_editor import store_setting
 from p2pledger.primitives.errors import Rejected, Unavailable
-from p2pledger.vault.bucket import BucketStore
-from p2pledger.vault.bucket_versions import BucketAddress, BucketVersions, VersionsRemain
-from p2pledger.vault.rights_wire import Correction, CorrectionRequest, DisputedRecord
-from p2pledger.vault.store_ids import note_bucket
-from p2pledger.vault.wire import EraseCopies
+from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.records.objects.bucket_versions import BucketAddress, BucketVersions, VersionsRemain
+from p2pledger.records.objects.store_ids import note_bucket
+from p2pledger.records.wire.rights_wire import Correction, CorrectionRequest, DisputedRecord
+from p2pledger.records.wire.wire import EraseCopies
 from tests.s3 import serving_versions
 from tests.unit.cli.test_erase_after_restore import (
     hospital,  # noqa: F401

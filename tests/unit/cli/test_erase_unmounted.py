@@ -7,10 +7,11 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from p2pledger.custodian import daemon, erasure_run
-from p2pledger.custodian import erasure as steps
+from p2pledger.custodian import daemon
+from p2pledger.custodian.backup.member import BackupFolder, back_up
 from p2pledger.custodian.daemon import copies_of
-from p2pledger.custodian.member_backup import BackupFolder, back_up
+from p2pledger.custodian.erasure import procedure as erasure_run
+from p2pledger.custodian.erasure import steps
 from p2pledger.primitives.errors import StoreError
 from tests.unit.cli.test_erase_after_restore import hospital  # noqa: F401
 from tests.unit.cli.town import NAMES, run, said

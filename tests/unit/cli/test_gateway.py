@@ -12,8 +12,8 @@ from p2pledger.gateway.config import load_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.setup_loader import load_gateway_setup
+from p2pledger.home.home import Home, load_seed
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home, load_seed
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Height
 from tests.unit.cli.test_later_members import joins_later

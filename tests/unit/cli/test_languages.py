@@ -6,7 +6,7 @@ from importlib.resources import files
 
 import pytest
 
-from p2pledger.i18n import LANGUAGES, Language
+from p2pledger.health.i18n import LANGUAGES, Language
 from tests.unit.cli.test_guardians import DAY_MS, approved, card, family, owner
 from tests.unit.cli.town import NAMES, Town, run, said
 

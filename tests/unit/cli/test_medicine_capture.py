@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
+from p2pledger.applications.medicines import event_store
+from p2pledger.applications.medicines.capture_setup import tables
+from p2pledger.applications.medicines.epcis.documents import CONTEXT, read_document
+from p2pledger.applications.medicines.epcis.event_hash import event_id
+from p2pledger.applications.medicines.epcis.identifiers import check_digit
 from p2pledger.cli.applications import medicine
 from p2pledger.health.medicines import stock
 from p2pledger.health.medicines.stock import UnitStatus
-from p2pledger.medicines import event_store
-from p2pledger.medicines.capture_setup import tables
-from p2pledger.medicines.epcis.documents import CONTEXT, read_document
-from p2pledger.medicines.epcis.event_hash import event_id
-from p2pledger.medicines.epcis.identifiers import check_digit
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, Refused, Unavailable
 from tests.unit.cli import test_medicine_documents

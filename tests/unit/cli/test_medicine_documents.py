@@ -11,19 +11,19 @@ from typing import Any
 import pytest
 import trio
 
+from p2pledger.applications.medicines import client, trading
+from p2pledger.applications.medicines.client import PackageNames
+from p2pledger.applications.medicines.epcis.documents import read_document, write_document
+from p2pledger.applications.medicines.epcis.event_hash import event_id
+from p2pledger.applications.medicines.epcis.xml import read_xml, write_xml
 from p2pledger.cli.applications import medicine, medicine_documents
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.health.medicines.contracts import ProductRegister
 from p2pledger.health.medicines.stock import UnitStatus, search_contents, unit_of
-from p2pledger.health_wire.medicine_api import GetPackContents, PackContentsReply
-from p2pledger.medicines import client, trading
-from p2pledger.medicines.client import PackageNames
-from p2pledger.medicines.epcis.documents import read_document, write_document
-from p2pledger.medicines.epcis.event_hash import event_id
-from p2pledger.medicines.epcis.xml import read_xml, write_xml
-from p2pledger.node.config import Config
-from p2pledger.node.home.layout import Layout
+from p2pledger.health.wire.medicine_api import GetPackContents, PackContentsReply
+from p2pledger.home.config import Config
+from p2pledger.home.layout import Layout
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable

@@ -7,15 +7,15 @@ from types import SimpleNamespace
 
 import pytest
 
+from p2pledger.applications.medicines import trading
+from p2pledger.applications.medicines.client import Trader, acting_key, stop_operation, take_over_operations
+from p2pledger.applications.medicines.history import named_as
 from p2pledger.cli.applications import medicine
 from p2pledger.health import state_keys
 from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.health.medicines.trade_keys import PERIOD_MS, TradeKeyStop, trade_key_of
-from p2pledger.medicines import trading
-from p2pledger.medicines.client import Trader, acting_key, stop_operation, take_over_operations
-from p2pledger.medicines.history import named_as
+from p2pledger.health.protocol_versions import four
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
-from p2pledger.rules import four
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.cli import test_medicine_documents
 from tests.unit.cli.test_medicine_documents import FIRST, GIVEN, SECOND, TAKEN, House, fate

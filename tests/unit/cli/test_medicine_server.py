@@ -11,14 +11,14 @@ import httpx2
 import pytest
 import trio
 
+from p2pledger.applications.medicines.capture import CaptureOptions, read_partners
+from p2pledger.applications.medicines.capture_setup import plan, tables
+from p2pledger.applications.medicines.epcis.documents import CONTEXT, read_document
+from p2pledger.applications.medicines.epcis.event_hash import event_id
+from p2pledger.applications.medicines.server import app, capture, jobs
+from p2pledger.applications.medicines.server.query import EpcisQueryHandler
 from p2pledger.cli.applications.medicine_documents import now
 from p2pledger.health.medicines.stock import UnitStatus
-from p2pledger.medicines.capture import CaptureOptions, read_partners
-from p2pledger.medicines.capture_setup import plan, tables
-from p2pledger.medicines.epcis.documents import CONTEXT, read_document
-from p2pledger.medicines.epcis.event_hash import event_id
-from p2pledger.medicines.server import app, capture, jobs
-from p2pledger.medicines.server.query import EpcisQueryHandler
 from tests.attack import Without
 from tests.unit.cli import test_medicine_documents
 from tests.unit.cli.test_medicine_documents import GIVEN, TAKEN, House, fate

@@ -13,11 +13,11 @@ from p2pledger.execution.governance import Ready
 from p2pledger.health import state_keys
 from p2pledger.health.key_release.deposit_usage import TableUse
 from p2pledger.health.key_release.deposits import DepositTable
+from p2pledger.health.protocol_versions import two
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height, Millis
-from p2pledger.rules import two
 from tests.unit.cli.town import NAMES, Town, run, said, town_in
 from tests.unit.execution.ledger import hash32
 

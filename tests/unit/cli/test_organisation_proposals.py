@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.cli.common.exit_statuses import REFUSED
-from p2pledger.rules import three
+from p2pledger.health.protocol_versions import three
 from tests.unit.cli.test_members import AGENCY, CITY, FUND, LAKE, shown
 from tests.unit.cli.town import Town, run, said, town_in
 

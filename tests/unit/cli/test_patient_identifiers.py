@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.custodian.patients.index import PeopleTable, Person, read_people
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person, read_people
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.cli.town import NAMES, Town, run, said
 

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from p2pledger.cli.records.patients import patients_given
-from p2pledger.custodian.service.patient_index import read_people
-from p2pledger.custodian.service.staff_list import read_staff
+from p2pledger.custodian.patients.index import read_people
+from p2pledger.custodian.staff.staff_list import read_staff
 from p2pledger.primitives.errors import InvalidInput
 
 ONE, TWO = "01" * 16, "02" * 16

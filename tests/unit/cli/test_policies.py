@@ -7,10 +7,10 @@ import pytest
 
 from p2pledger.client.export import chain_in, read_export, verify_export, write_export
 from p2pledger.health.access.log import decode_line
-from p2pledger.i18n import Language
+from p2pledger.health.i18n import Language
+from p2pledger.health.protocol_versions import three
 from p2pledger.portal.staff.officer.access_log import _explanation
 from p2pledger.primitives.errors import ProofError
-from p2pledger.rules import three
 from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.health.policy_world import EXAMPLES
 

@@ -7,8 +7,8 @@ import pytest
 
 from p2pledger.cli.common.exit_statuses import USAGE
 from p2pledger.cli.records import record_read
+from p2pledger.health.protocol_versions import four, three
 from p2pledger.records.chart_index import ChartIndex
-from p2pledger.rules import four, three
 from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.client.readers import Ward
 

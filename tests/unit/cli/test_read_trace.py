@@ -6,12 +6,12 @@ from contextlib import closing
 import pytest
 
 from p2pledger.cli.common.read_trace import SUBJECT, trace_read
+from p2pledger.custodian.access_log import spool
+from p2pledger.custodian.access_log.staff_searches import StaffSearches
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.service import spool
 from p2pledger.custodian.service.database import custodian_of, open_tables
-from p2pledger.custodian.service.staff_searches import StaffSearches
-from p2pledger.custodian.upkeep import Upkeep
-from p2pledger.store.sql import connection
+from p2pledger.custodian.two_machines.upkeep import Upkeep
+from p2pledger.service.database.sql import connection
 from tests.unit.hospital.test_service_checks import home_with
 
 

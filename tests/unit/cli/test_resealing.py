@@ -9,18 +9,18 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from p2pledger import rules
 from p2pledger.cli.records import erase_request
-from p2pledger.custodian.erasure_rows import table_of
+from p2pledger.custodian.erasure.rows import table_of
 from p2pledger.custodian.ingest import chain_steps, commit
 from p2pledger.custodian.service.database import tables_beside
+from p2pledger.health import protocol_versions as rules
+from p2pledger.health.protocol_versions import two
 from p2pledger.health.records.erasure import unfinished
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.lost_labels import dump
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import last_versions
-from p2pledger.rules import two
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.cli.test_record import BUNDLE, INGEST
 from tests.unit.cli.town import NAMES, Town, run, said, town_in

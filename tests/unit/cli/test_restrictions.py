@@ -13,11 +13,11 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.health import state_keys
 from p2pledger.health.consent import granting
 from p2pledger.health.identity.directory import Identity
+from p2pledger.health.protocol_versions import four, three
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
-from p2pledger.rules import four, three
 from p2pledger.wallet import consent_client
 from p2pledger.wallet.consents import revoke_consent
 from p2pledger.wallet.keyring import OrganisationWallet

@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from p2pledger.client.upgrade import signers
 from p2pledger.health import pruning, upgrade
+from p2pledger.health.protocol_versions import two
 from p2pledger.node.home.stores import has_promised
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.rules import two
-from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.unit.cli import town as stage
 from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.execution.ledger import founding_of

@@ -8,14 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.client import share_guard
-from p2pledger.custodian.checkup import Checkup
-from p2pledger.custodian.share_checks import judge_shares
+from p2pledger.custodian.checks.checkup import Checkup
+from p2pledger.custodian.checks.key_shares import judge_shares
 from p2pledger.execution.proposals import SeatsChange
 from p2pledger.health.key_release.lost_shares import LostShares
 from p2pledger.health.key_release.share_census import ShareCount
-from p2pledger.health_wire.share_api import ShareCountsReply
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.health.wire.share_api import ShareCountsReply
 from p2pledger.primitives.errors import Unavailable
-from p2pledger.rules import KNOWN
 from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.execution.members import NAMES as VALIDATORS
 from tests.unit.execution.members import Members

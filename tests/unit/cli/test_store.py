@@ -11,11 +11,11 @@ import pytest
 from p2pledger.gateway.config import load_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.store import store_location
+from p2pledger.home.home import Home
 from p2pledger.hospital.store_owners import GatewayOwner
-from p2pledger.node.home.home import Home
-from p2pledger.node.home.service_stores import service_stores
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.store.sql.schema import FORMAT
+from p2pledger.service.database.service_stores import service_stores
+from p2pledger.service.database.sql.schema import FORMAT
 from tests.postgres import environment_of, gateway_environment_of, settings_of
 from tests.unit.cli.town import NAMES, Town, run, said
 

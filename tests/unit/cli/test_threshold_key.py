@@ -4,14 +4,14 @@ import json
 from pathlib import Path
 
 from p2pledger.health.key_release.policy import ReleaseEntry
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.key_release import AccessContext
 from p2pledger.health.threshold_key.key_keeper import SecretName
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
+from p2pledger.node.storage.release_entries import ReleaseLog
+from p2pledger.node.storage.share_files import ShareFiles
 from p2pledger.primitives.ids import Bytes16, Bytes32
-from p2pledger.storage.release_entries import ReleaseLog
-from p2pledger.storage.share_files import ShareFiles
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.key_release import AccessContext
 from tests.unit.cli.town import Town, run, said
 from tests.unit.execution.ledger import hash32, id16
 

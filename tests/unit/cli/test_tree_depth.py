@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.cli.common.exit_statuses import USAGE
-from p2pledger.rules import three, two
+from p2pledger.health.protocol_versions import three, two
 from tests.unit.cli.town import NAMES, run, said, town_in
 
 pytestmark = pytest.mark.slow

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 import trio
 
+from p2pledger.applications.trials.study_folder import StudyFolder
 from p2pledger.cli.applications import trial
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.health import state_keys
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.trials.study_folder import StudyFolder
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.execution.ledger import id16
 from tests.unit.trials.sponsor import PAIN

@@ -11,20 +11,20 @@ from prometheus_client import CollectorRegistry
 
 from p2pledger.cli.main import exit_status, root
 from p2pledger.custodian.audit_result import last_audit
+from p2pledger.custodian.backup.restore_losses import tables_of
 from p2pledger.custodian.daemon import VaultMetrics, own_store
 from p2pledger.custodian.ingest.seal import PreparedBatch, prepare_bundle
-from p2pledger.custodian.restore_losses import tables_of
-from p2pledger.custodian.upkeep import StoreFacts
+from p2pledger.custodian.two_machines.upkeep import StoreFacts
 from p2pledger.engine.ports import StateFlush
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
+from p2pledger.home.home import Home
 from p2pledger.network.port import ClientCounters
-from p2pledger.node.home.home import Home
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import Height
 from p2pledger.records.vault import names_of
-from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.alerts import shows
 from tests.unit.custodian.test_ingest import PATIENT, IngestContext

@@ -10,12 +10,12 @@ from p2pledger.chain.validators import ValidatorSet
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.client.epochs import Epochs
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, Height, NodeId
+from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.sdk.lookups import vault_address
-from p2pledger.vault.connection import VaultAddress
 from tests.unit.node.test_home import consortium
 
 

@@ -19,10 +19,10 @@ from p2pledger.health.enrolment.desk_recovery import desk_recovery_of
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.health.enrolment.paper import PaperConsent
 from p2pledger.health.identity.credentials import CredentialIssue
+from p2pledger.health.protocol_versions import three, two
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import three, two
 from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.enrolment import custodial_persona, enrol_patients, objection, offer_claim

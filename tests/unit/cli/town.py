@@ -21,7 +21,8 @@ from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Application
 from p2pledger.health import queries
 from p2pledger.health.key_release import policy
-from p2pledger.health_wire.api import (
+from p2pledger.health.protocol_versions import KNOWN, one
+from p2pledger.health.wire.api import (
     NODE,
     BlockReply,
     ConditionReply,
@@ -34,14 +35,13 @@ from p2pledger.health_wire.api import (
     Request,
     Submit,
 )
-from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply
+from p2pledger.health.wire.dry_run_api import Foresee, Foreseen, ForeseeReply
+from p2pledger.home.home import Home
 from p2pledger.network.clients import ClientServer, Session
 from p2pledger.network.status_api import MachineFacts, Report
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import KNOWN, one
 from tests.unit.client.chain import Chain
 from tests.unit.client.moving import MovingChain
 from tests.unit.client.nodes import HonestNode, status_of

@@ -16,7 +16,7 @@ from p2pledger.execution import validator_set
 from p2pledger.execution.execute import BlockEffects
 from p2pledger.health import queries
 from p2pledger.health.access.log import decode_line
-from p2pledger.health_wire.api import LineReply, LogReply, StateReply
+from p2pledger.health.wire.api import LineReply, LogReply, StateReply
 from p2pledger.primitives import merkle
 from p2pledger.primitives.ids import Epoch, Height, View
 from p2pledger.state import tree

@@ -1,10 +1,10 @@
 """A joint key whose shares one test holds all of: what readers and writers are tested with, without a ceremony."""
 
+from p2pledger.health.threshold.group import random_scalar
+from p2pledger.health.threshold.long_term import LongTerm, LongTermHolder, ThresholdKey
+from p2pledger.health.threshold.participant import seeded
+from p2pledger.health.threshold.shamir import Polynomial
 from p2pledger.primitives.crypto import sha256
-from p2pledger.threshold.group import random_scalar
-from p2pledger.threshold.long_term import LongTerm, LongTermHolder, ThresholdKey
-from p2pledger.threshold.participant import seeded
-from p2pledger.threshold.shamir import Polynomial
 
 
 def shared_key(n: int, key_epoch: int = 1) -> tuple[LongTerm, list[LongTermHolder]]:

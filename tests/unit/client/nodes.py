@@ -18,7 +18,7 @@ from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.health import queries, state_keys
 from p2pledger.health.consent.proxy_consents import as_seen_by
 from p2pledger.health.records import integrity
-from p2pledger.health_wire.api import (
+from p2pledger.health.wire.api import (
     NODE,
     Accepted,
     AccountReply,
@@ -55,9 +55,9 @@ from p2pledger.health_wire.api import (
     Submit,
     SubmitMany,
 )
-from p2pledger.health_wire.dry_run_api import CheckPolicies
-from p2pledger.health_wire.feed_api import Cursor, FeedReply, Subscribe
-from p2pledger.health_wire.patient_api import GetConsentState, GetMergedConsents
+from p2pledger.health.wire.dry_run_api import CheckPolicies
+from p2pledger.health.wire.feed_api import Cursor, FeedReply, Subscribe
+from p2pledger.health.wire.patient_api import GetConsentState, GetMergedConsents
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.epoch_api import GetPassages, PassagesReply

@@ -17,9 +17,12 @@ from p2pledger.health import queries
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.long_term import ThresholdKey
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.health.threshold_key import key_duties
-from p2pledger.health_wire.api import NODE, GetShares, GetState, JudgeReply, Reply, Request, SharesReply
-from p2pledger.health_wire.dry_run_api import JudgeAccess
+from p2pledger.health.wire.api import NODE, GetShares, GetState, JudgeReply, Reply, Request, SharesReply
+from p2pledger.health.wire.dry_run_api import JudgeAccess
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256
@@ -29,9 +32,6 @@ from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import OwnVault, ask_for
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault import Vault
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.long_term import ThresholdKey
-from p2pledger.threshold.participant import seeded
 from p2pledger.wallet.consents import decision_of
 from p2pledger.wallet.keyring import Custodian, Patient, PersonKeys
 from tests.unit.client.chain import Chain

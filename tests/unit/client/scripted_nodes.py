@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.client.links import Links, Node
-from p2pledger.health_wire.api import BlockReply, CurrentReply, Failure, GetBlock, Question, Reply
+from p2pledger.health.wire.api import BlockReply, CurrentReply, Failure, GetBlock, Question, Reply
 from p2pledger.network.status_api import GetStatus
 from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.ids import Height, NodeId

@@ -23,7 +23,7 @@ from p2pledger.health.access import log
 from p2pledger.health.access.log import LogHead, decode_line, line_hash
 from p2pledger.health.records import commitments
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, check_commitment, check_record, commit
-from p2pledger.health_wire.api import AwaitReceipt, ReceiptReply, Reply, Request
+from p2pledger.health.wire.api import AwaitReceipt, ReceiptReply, Reply, Request
 from p2pledger.primitives import merkle
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected

@@ -13,7 +13,7 @@ from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.verify import check_epoch_is_current, check_line, check_log_reply
 from p2pledger.consensus.anchor import check_anchor
 from p2pledger.health.records.versions import RecordSupersede
-from p2pledger.health_wire.api import Reply, Request
+from p2pledger.health.wire.api import Reply, Request
 from p2pledger.network.epoch_api import GetPassages
 from p2pledger.network.status_api import GetStatus
 from p2pledger.primitives.errors import Code, ProofError, Rejected

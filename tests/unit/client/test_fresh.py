@@ -10,7 +10,7 @@ from p2pledger.client import fresh
 from p2pledger.client.fresh import Stale, fresh_checkpoint, fresh_state, lasting_state
 from p2pledger.engine.diagnosis import Check, Problem, ProblemKind
 from p2pledger.health import state_keys
-from p2pledger.health_wire.api import ConditionReply, CurrentReply, GetCondition, GetCurrent, GetState, GetStatus
+from p2pledger.health.wire.api import ConditionReply, CurrentReply, GetCondition, GetCurrent, GetState, GetStatus
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of, status_of
 from tests.unit.execution.ledger import id16
@@ -132,10 +132,10 @@ SHOWN = "shows or passes on what a checkpoint proves"
 CHECKED = "whoever acts on the result has asked for a fresh checkpoint or value first"
 HARMLESS = "an old answer leads to a retry, or to a transaction that the chain decides"
 MAY_BE_OLD = {
-    "audit/extracts.py:_ask_package": SHOWN,
-    "audit/extracts.py:ask_extract": SHOWN,
-    "audit/readers.py:look": SHOWN,
-    "audit/readers.py:roles_of": SHOWN,
+    "applications/extracts.py:_ask_package": SHOWN,
+    "applications/extracts.py:ask_extract": SHOWN,
+    "records/audit/readers.py:look": SHOWN,
+    "records/audit/readers.py:roles_of": SHOWN,
     "cli/contracts/contract.py:work": SHOWN,
     "cli/governance/tree_depth.py:_sample": HARMLESS,
     "client/contracts.py:_recent_state": CHECKED,
@@ -152,16 +152,16 @@ MAY_BE_OLD = {
     "client/threshold_keys.py:newest": CHECKED,
     "client/threshold_keys.py:of_epoch": CHECKED,
     "client/threshold_keys.py:standing": CHECKED,
-    "custodian/address_checks.py:check_addresses": HARMLESS,
-    "custodian/erasure.py:erased_parts": CHECKED,
+    "custodian/checks/addresses.py:check_addresses": HARMLESS,
+    "custodian/erasure/steps.py:erased_parts": CHECKED,
     "custodian/ingest/commit.py:patient_of": CHECKED,
     "custodian/ingest/deposits.py:_acknowledged": HARMLESS,
-    "judge/sampling.py:differing_rows": CHECKED,
-    "medicines/client.py:take_over_operations": HARMLESS,
+    "records/judge/sampling.py:differing_rows": CHECKED,
+    "applications/medicines/client.py:take_over_operations": HARMLESS,
     "records/lost_labels.py:batch": CHECKED,
     "records/lost_labels.py:version": CHECKED,
     "records/patient_export.py:_proof": HARMLESS,
-    "trials/history.py:fetch_study_history": CHECKED,
+    "applications/trials/history.py:fetch_study_history": CHECKED,
     "wallet/consent_client.py:_visible_consents": SHOWN,
     "wallet/consent_client.py:grant_operations": CHECKED,
     "wallet/identities.py:as_known": SHOWN,

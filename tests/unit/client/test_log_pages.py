@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from p2pledger.client.verify import check_line, check_log_page
 from p2pledger.health.access.log import EMPTY, LogHead, decode_line, line_hash
-from p2pledger.health_wire.api import GetLine, GetLog, LineReply, Reply, Request
+from p2pledger.health.wire.api import GetLine, GetLog, LineReply, Reply, Request
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ProofError, Rejected
 from tests.unit.client.chain import Chain

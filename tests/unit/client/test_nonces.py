@@ -17,7 +17,7 @@ from p2pledger.client.nonces import LANES, Lane
 from p2pledger.client.submission import Receipt, _UnstoredAttempts
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.health.deployed.calls import ContractCall
-from p2pledger.health_wire.api import (
+from p2pledger.health.wire.api import (
     AccountReply,
     AwaitReceipt,
     GetAccount,

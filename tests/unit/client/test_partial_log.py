@@ -7,19 +7,19 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger import __version__
-from p2pledger.audit.balp import audit_bundle
-from p2pledger.audit.gaps import loss_sentences
 from p2pledger.client.export import chain_in, verify_export, verify_partial_export
 from p2pledger.client.partial_log import available_log, export_available_log
 from p2pledger.health.access.log import decode_line
-from p2pledger.health_wire.api import GetLog
-from p2pledger.health_wire.held_lines_api import GetHeldLines, HeldLinesReply
-from p2pledger.i18n import ENGLISH
+from p2pledger.health.i18n import ENGLISH
+from p2pledger.health.wire.api import GetLog
+from p2pledger.health.wire.held_lines_api import GetHeldLines, HeldLinesReply
 from p2pledger.network.lines_api import GetLineStatus, LineStatusReply, NodeLines
 from p2pledger.network.status_api import GetStatus, StatusReply
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ProofError, Unavailable
 from p2pledger.records import patient_export
+from p2pledger.records.audit.balp import audit_bundle
+from p2pledger.records.audit.gaps import loss_sentences
 from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
 from tests.unit.client.test_log_pages import LINES, chain
 from tests.unit.health.world import PATIENT, PID

@@ -10,7 +10,7 @@ from p2pledger.client import receipts
 from p2pledger.client.links import Node
 from p2pledger.client.receipts import proven_receipt
 from p2pledger.health.consent.contracts import ConsentRevoke
-from p2pledger.health_wire.api import NODE, Accepted, AwaitReceipt, Failure, ReceiptReply
+from p2pledger.health.wire.api import NODE, Accepted, AwaitReceipt, Failure, ReceiptReply
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer
 from p2pledger.primitives.crypto import SigningKey

@@ -11,7 +11,7 @@ from p2pledger.client.verify import check_log_page, check_log_reply
 from p2pledger.health.key_release import release_log
 from p2pledger.health.key_release.release_log import decode_line, line_hash
 from p2pledger.health.key_release.release_receipts import Released, ReleaseReceipt
-from p2pledger.health_wire.api import GetLog, Reply, Request
+from p2pledger.health.wire.api import GetLog, Reply, Request
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ProofError
 from tests.attack import Without

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from p2pledger.client.rows import fetch_page
-from p2pledger.health_wire.contract_api import GetRows
+from p2pledger.health.wire.contract_api import GetRows
 from p2pledger.primitives.errors import Unavailable
 
 

@@ -6,7 +6,7 @@ import trio.testing
 
 from p2pledger.client.links import Node
 from p2pledger.client.shares import ask_all
-from p2pledger.health_wire.api import SharesReply
+from p2pledger.health.wire.api import SharesReply
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from tests.unit.health.charts import Chart
 

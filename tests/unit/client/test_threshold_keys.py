@@ -7,8 +7,8 @@ import trio
 from p2pledger.client import threshold_keys
 from p2pledger.client.threshold_keys import audit_releases, standing
 from p2pledger.health.key_release.release_receipts import Released, ReleaseReceipt
+from p2pledger.health.threshold.dkg import CeremonyId, Phase
 from p2pledger.primitives.errors import Code
-from p2pledger.threshold.dkg import CeremonyId, Phase
 from tests.unit.execution.ledger import id16
 from tests.unit.health.ceremonies import keepers_of
 from tests.unit.health.charts import Chart

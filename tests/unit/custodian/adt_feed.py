@@ -4,13 +4,13 @@ from pathlib import Path
 
 from p2pledger.custodian.adt.mllp import Frame
 from p2pledger.custodian.adt.receiver import Receiver
+from p2pledger.custodian.patients.deaths import DEATHS
+from p2pledger.custodian.patients.enrolment import PatientRegistry
+from p2pledger.custodian.patients.enrolment_rows import WAITING
+from p2pledger.custodian.patients.reviews import undecided_reviews
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
-from p2pledger.custodian.service.enrolment import PatientRegistry
-from p2pledger.custodian.service.enrolment_rows import WAITING
-from p2pledger.custodian.service.patient_deaths import DEATHS
-from p2pledger.custodian.service.patient_reviews import undecided_reviews
 from p2pledger.health.consent.proxies import DeceasedMark
-from p2pledger.node.config import AdtSection
+from p2pledger.home.config import AdtSection
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.wallet.keyring import Custodian

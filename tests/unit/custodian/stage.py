@@ -14,20 +14,20 @@ from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseRequest
-from p2pledger.health_wire.api import Reply, Request
-from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply
+from p2pledger.health.wire.api import Reply, Request
+from p2pledger.health.wire.dry_run_api import Foresee, Foreseen, ForeseeReply
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, NodeId
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault_service import RecordService
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import CustodianRequest
-from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.service import Caller, vault_port
-from p2pledger.vault.wire import Answer, FetchRecords, Question
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.custodian_wire import CustodianRequest
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.records.wire.service import Caller, vault_port
+from p2pledger.records.wire.wire import Answer, FetchRecords, Question
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.client.readers import CUSTODIAN, Holder, Ward
 from tests.unit.execution.ledger import id16, key

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
-from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.health.records.commitments import scope_commit
 from p2pledger.health.records.erasure import EraseDecision, ErasedPart, EraseRequest
 from p2pledger.primitives.crypto import BoxKey, sha256

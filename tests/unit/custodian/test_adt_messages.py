@@ -12,9 +12,9 @@ from p2pledger.custodian.adt.changes import changes_of
 from p2pledger.custodian.adt.message import MessageRefused, decode_message, read_header
 from p2pledger.custodian.adt.mllp import Frame
 from p2pledger.custodian.adt.refusals import refused_messages
-from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.custodian.patients.index import PeopleTable
 from p2pledger.health.enrolment.merges import PatientMerge, PatientSeparate
-from p2pledger.node.config import AdtSection
+from p2pledger.home.config import AdtSection
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
 from p2pledger.primitives.errors import Code, Refused
 from tests.unit.custodian.adt_feed import MRN, NATIONAL, SYSTEMS, Feed, message, mrg, pid

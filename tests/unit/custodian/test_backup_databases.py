@@ -17,15 +17,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.custodian.restore_comparison import is_uncompared
-from p2pledger.custodian.restore_losses import check_restore, tables_of
-from p2pledger.custodian.service.patient_index import PeopleTable
-from p2pledger.custodian.service_folder import make_service_folder
-from p2pledger.custodian.store_checks import check_store
+from p2pledger.custodian.backup.restore_comparison import is_uncompared
+from p2pledger.custodian.backup.restore_losses import check_restore, tables_of
+from p2pledger.custodian.checks.database import check_store
+from p2pledger.custodian.patients.index import PeopleTable
+from p2pledger.custodian.two_machines.service_folder import make_service_folder
+from p2pledger.home.config import Address
+from p2pledger.home.home import Home
 from p2pledger.hospital.store_owners import GatewayOwner
-from p2pledger.node.config import Address
-from p2pledger.node.home.home import Home
-from p2pledger.store import admin
+from p2pledger.service.database import admin
 from tests.postgres import environment_of, gateway_environment_of
 from tests.unit.cli.town import run, said
 from tests.unit.custodian.test_member_backup import member

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.health.identity.credentials import Group
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.emergency import seal_summary
-from p2pledger.vault.discovery_wire import (
+from p2pledger.records.wire.discovery_wire import (
     ChartFound,
     EmergencyNote,
     FindChart,
@@ -19,7 +19,7 @@ from p2pledger.vault.discovery_wire import (
     ReadEmergencyNote,
     SharedIdentity,
 )
-from p2pledger.vault.wire import Done
+from p2pledger.records.wire.wire import Done
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, PHYSICIAN, Ward

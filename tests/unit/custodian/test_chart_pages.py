@@ -9,17 +9,17 @@ from msgspec.structs import replace
 
 from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.patient_resource import patient_resource
-from p2pledger.custodian.role_limits import RoleLimits
-from p2pledger.custodian.service.chart_pages import page_of, page_within, windows_within
+from p2pledger.custodian.patients.patient_resource import patient_resource
+from p2pledger.custodian.reads.chart_pages import page_of, page_within, windows_within
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
 from p2pledger.primitives.codec import encode
 from p2pledger.records.own_records import own_parts
-from p2pledger.vault.custodian_wire import AllowedPart, AllowedRecord, PageReply
-from p2pledger.vault.patient_wire import PieceMark
-from p2pledger.vault.summary_wire import ListPage, RecordWindow
+from p2pledger.records.wire.custodian_wire import AllowedPart, AllowedRecord, PageReply
+from p2pledger.records.wire.patient_wire import PieceMark
+from p2pledger.records.wire.summary_wire import ListPage, RecordWindow
+from p2pledger.service.role_limits import RoleLimits
 from tests.unit.client.readers import PHYSICIAN, Ward
 from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.health.world import PID
@@ -71,7 +71,7 @@ async def test_coverage_is_never_full_under_a_policy(
     async def with_policy(*arguments: Any) -> Any:
         return dataclasses.replace(await patient_consents(*arguments), outage_rule="deny")
 
-    monkeypatch.setattr("p2pledger.custodian.deciding_state.patient_consents", with_policy)
+    monkeypatch.setattr("p2pledger.custodian.reads.deciding_state.patient_consents", with_policy)
     hospital.ward.consent(hospital.ward.chart, compartments=None, labels=None)
     async with hospital.open() as service:
         assert (await page(service, window("document"))).windows[0].coverage == "limited"

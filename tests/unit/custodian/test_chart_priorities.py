@@ -5,9 +5,16 @@ import json
 import pytest
 
 from p2pledger.primitives.errors import Rejected
-from p2pledger.vault.custodian_wire import SummaryPageReply
-from p2pledger.vault.service import Caller
-from p2pledger.vault.summary_wire import ALERT, LATEST, ListPriorities, ListSummaryPage, PrioritiesReply, RecordWindow
+from p2pledger.records.wire.custodian_wire import SummaryPageReply
+from p2pledger.records.wire.service import Caller
+from p2pledger.records.wire.summary_wire import (
+    ALERT,
+    LATEST,
+    ListPriorities,
+    ListSummaryPage,
+    PrioritiesReply,
+    RecordWindow,
+)
 from tests.unit.client.readers import PHYSICIAN
 from tests.unit.custodian.stage import GATEWAY, STRANGER
 from tests.unit.gateway.vaults import ANN, vault_place
@@ -71,7 +78,7 @@ async def test_a_page_says_what_the_references_of_a_bundle_mean_until_the_record
 
 
 async def test_the_allergies_do_not_wait_while_a_long_chart_is_decrypted(tmp_path, monkeypatch):
-    monkeypatch.setattr("p2pledger.custodian.service.chart_priorities._AT_ONCE_MAX", 2)
+    monkeypatch.setattr("p2pledger.custodian.reads.chart_priorities._AT_ONCE_MAX", 2)
     async with vault_place(tmp_path, sample=False) as place:
         await place.take(
             {"resourceType": "Patient", "id": "ann"},

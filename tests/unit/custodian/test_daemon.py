@@ -16,6 +16,7 @@ from p2pledger.client.links import Node as NodeAddress
 from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.messages import Certificate, ballot_statement
+from p2pledger.custodian.checks.database import check_store
 from p2pledger.custodian.daemon import (
     OwnNode,
     VaultMetrics,
@@ -27,23 +28,22 @@ from p2pledger.custodian.daemon import (
     replica_holder_names,
     replicas_of,
 )
-from p2pledger.custodian.store_checks import check_store
-from p2pledger.custodian.upkeep import StoreFacts
+from p2pledger.custodian.two_machines.upkeep import StoreFacts
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.home.address_book import update_address_book
+from p2pledger.home.files import put_private
+from p2pledger.home.home import Home
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey, Epoch, Height, NodeId, View
+from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.vault import Vault
-from p2pledger.storage.address_book import update_address_book
-from p2pledger.storage.files import put_private
-from p2pledger.vault.bucket import BucketStore
-from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.objects import DirectoryStore
-from p2pledger.vault.wire import (
+from p2pledger.records.wire.connection import VaultAddress, open_vault
+from p2pledger.records.wire.wire import (
     DeleteObject,
     Done,
     FetchRecords,

@@ -9,13 +9,13 @@ from p2pledger.client.links import Node as NodeAddress
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.daemon import VaultProcess, failover_replicas_of, holders_of, own_store
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, NodeId
 from p2pledger.records.vault import Vault
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Wallet
 from tests.unit.cli.town import NAMES, Town, run, town_in
 

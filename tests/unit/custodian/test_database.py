@@ -8,7 +8,7 @@ import pytest
 from p2pledger.custodian.service.database import Tables
 from p2pledger.node.home.backup_mark import UNKNOWN_AGE, mark_if_never_marked
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.sql import connection
+from p2pledger.service.database.sql import connection
 from tests.unit.custodian.stage import CUSTODIAN
 
 WRITER = "import sqlite3, sys; sqlite3.connect(sys.argv[1], timeout=0).execute('BEGIN EXCLUSIVE')"

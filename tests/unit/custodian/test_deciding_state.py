@@ -7,12 +7,12 @@ import trio
 
 from p2pledger.client.links import Node
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.custodian.deciding_state import own_consents
+from p2pledger.custodian.reads.deciding_state import own_consents
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health import queries
 from p2pledger.health.enrolment.decisions import consents_of
-from p2pledger.health_wire.api import ConsentsReply, CurrentReply, GetConsents, GetCurrent, Question, Reply
-from p2pledger.health_wire.patient_api import GetMergedConsents
+from p2pledger.health.wire.api import ConsentsReply, CurrentReply, GetConsents, GetCurrent, Question, Reply
+from p2pledger.health.wire.patient_api import GetMergedConsents
 from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
@@ -67,5 +67,5 @@ async def test_a_restriction_makes_a_service_notice_the_new_protocol_version(mon
     """Read in the form of version 3, one hidden visit would close the whole chart."""
     ledger, forms = AsyncMock(), [held(restriction(), version=version) for version in (3, 4)]
     asking = AsyncMock(side_effect=lambda *_: forms[ledger.update_epochs.await_count])
-    monkeypatch.setattr("p2pledger.custodian.deciding_state.patient_consents", asking)
+    monkeypatch.setattr("p2pledger.custodian.reads.deciding_state.patient_consents", asking)
     assert await own_consents(ledger, ANN) == forms[1]

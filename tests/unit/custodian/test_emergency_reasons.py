@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.health.records.commitments import SALT_BYTES
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.wallet.consents import request_access
 from tests.unit.client.readers import PHYSICIAN, Ward
 from tests.unit.custodian.stage import PARTNER, STRANGER, StagedCustodian

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.service.admissions import Admissions
+from p2pledger.custodian.patients.admissions import Admissions
+from p2pledger.custodian.patients.details import PatientRecord
+from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
+from p2pledger.custodian.patients.identifier_import import ImportResult, import_identifiers
+from p2pledger.custodian.patients.index import Person, read_people
+from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.service.database import Rows, Tables
-from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
-from p2pledger.custodian.service.identifier_import import ImportResult, import_identifiers
-from p2pledger.custodian.service.patient_details import PatientRecord
-from p2pledger.custodian.service.patient_index import Person, read_people
-from p2pledger.custodian.service.patient_merges import MergeRows
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.vault.enrolment_wire import DetailedEntry, EnrolledPatient, PatientEntry
+from p2pledger.records.wire.enrolment_wire import DetailedEntry, EnrolledPatient, PatientEntry
 from p2pledger.wallet.keyring import Custodian
 
 CUSTODIAN = Custodian.of_box_seed(b"o" * 16, b"s" * 32)

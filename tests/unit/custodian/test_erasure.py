@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.custodian.backup import Backups, BackupSet
-from p2pledger.custodian.erasure import (
+from p2pledger.custodian.backup.vault import Backups, BackupSet
+from p2pledger.custodian.erasure.steps import (
     EraseLetter,
     ErasureContext,
     ErasureFiles,
@@ -26,7 +26,7 @@ from p2pledger.custodian.erasure import (
     sign_order,
 )
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext, PreparedBatch, batch_operation, prepare_bundle
-from p2pledger.fhir.spans import extract_bundle
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.health.records import erasure
 from p2pledger.health.records.commitments import RecordRef, check_record
 from p2pledger.health.records.erasure import EraseDecision, ErasedPart, Erasure
@@ -35,8 +35,8 @@ from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected, StoreError
 from p2pledger.primitives.ids import ChainId
 from p2pledger.records.manifest import open_manifest
+from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.vault import Vault, names_of
-from p2pledger.vault.objects import DirectoryStore
 from p2pledger.wallet.keyring import Custodian, Patient
 from tests.unit.client.joint import shared_key
 from tests.unit.execution.ledger import hash32, id16

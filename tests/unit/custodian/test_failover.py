@@ -13,13 +13,13 @@ import pytest
 import trio
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.failover.failover import FailoverReplica
+from p2pledger.custodian.failover.replica_handover import TERM_MS, FailoverUpdater
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
-from p2pledger.custodian.service import list_progress
-from p2pledger.custodian.service.chart_lists import ChartLists
+from p2pledger.custodian.reads import list_progress
+from p2pledger.custodian.reads.chart_lists import ChartLists
+from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.failover import FailoverReplica
-from p2pledger.custodian.service.related_classes import RelatedClasses
-from p2pledger.custodian.service.replica_handover import TERM_MS, FailoverUpdater
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
 from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException
 from p2pledger.network.certificates import make_certificate
@@ -27,15 +27,15 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailabl
 from p2pledger.primitives.ids import NodeId
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import seal_manifest
+from p2pledger.records.objects.objects import MemoryStore
 from p2pledger.records.reader import read_records
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.custodian_wire import ChangedReply, FindSharedIds, ListAllowed, ListChanged
-from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.search_wire import AskListProgress, ListProgressReply
-from p2pledger.vault.service import Caller, vault_port
-from p2pledger.vault.wire import Answer, AskStandIn, Question
+from p2pledger.records.wire.connection import VaultAddress, open_vault
+from p2pledger.records.wire.custodian_wire import ChangedReply, FindSharedIds, ListAllowed, ListChanged
+from p2pledger.records.wire.search_wire import AskListProgress, ListProgressReply
+from p2pledger.records.wire.service import Caller, vault_port
+from p2pledger.records.wire.wire import Answer, AskStandIn, Question
 from p2pledger.wallet.keyring import Custodian, Patient
 from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, PHYSICIAN, Ward
 from tests.unit.custodian.stage import HOST, PARTNER, STRANGER, VAULT, StagedCustodian

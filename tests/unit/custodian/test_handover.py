@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian import handover
+from p2pledger.custodian.backup import handover
+from p2pledger.custodian.backup.handover import open_all, taking_over, write_handover
+from p2pledger.custodian.backup.restore_losses import tables_of
 from p2pledger.custodian.daemon import committed_roots
-from p2pledger.custodian.handover import open_all, taking_over, write_handover
-from p2pledger.custodian.restore_losses import tables_of
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import init_member, install_genesis
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from tests.postgres import environment_of
 from tests.unit.custodian.test_member_backup import member_with_chart

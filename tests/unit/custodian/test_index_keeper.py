@@ -7,7 +7,7 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
-from p2pledger.custodian.index_keeper import LIST_EVERY_S, QUIET_S, IndexKeeper
+from p2pledger.custodian.reads.index_keeper import LIST_EVERY_S, QUIET_S, IndexKeeper
 from p2pledger.records import batch_index
 from tests.unit.records.indexing import ANN, BEA, Storage, chart
 

@@ -20,7 +20,7 @@ from p2pledger.custodian.ingest.seal import (
     prepare_bundle,
     prepare_ndjson,
 )
-from p2pledger.fhir.spans import extract_bundle
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.commitments import RecordRef, check_record, record_root
 from p2pledger.primitives.codec import encode

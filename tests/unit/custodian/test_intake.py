@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from p2pledger.custodian.ingest.commit import commit_kept
-from p2pledger.health_wire.api import ConsentsReply, GetAccount, GetConsents
+from p2pledger.health.wire.api import ConsentsReply, GetAccount, GetConsents
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.vault.custodian_wire import TakenRecord
-from p2pledger.vault.replicas import Replicas
+from p2pledger.records.objects.replicas import Replicas
+from p2pledger.records.wire.custodian_wire import TakenRecord
 from tests.unit.client.readers import Ward
 from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.execution.ledger import id16

@@ -11,9 +11,9 @@ from p2pledger.custodian.ingest.relabelling import may_need_labels, relabelled, 
 from p2pledger.custodian.ingest.seal import PreparedBatch, prepare_bundle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.batch_index import IndexSettings
+from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.patient_export import own_batches
 from p2pledger.records.vault import Vault
-from p2pledger.vault.objects import DirectoryStore
 from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
 
 LOCAL = "https://hospital.example/codes"

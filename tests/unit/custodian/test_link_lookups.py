@@ -9,34 +9,34 @@ import pytest
 import trio
 
 from p2pledger.cli.records import record_read
-from p2pledger.custodian.console_key import console_key
 from p2pledger.custodian.daemon import VaultProcess
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext, prepare_bundle
 from p2pledger.custodian.node_client import OwnNode
-from p2pledger.custodian.service import link_lookups
-from p2pledger.custodian.service.link_lookups import FoundLinks, LinkLookups
-from p2pledger.custodian.service.release_judge import WITHHELD
+from p2pledger.custodian.patients import link_lookups
+from p2pledger.custodian.patients.link_lookups import FoundLinks, LinkLookups
+from p2pledger.custodian.reads.release_judge import WITHHELD
+from p2pledger.custodian.staff.console_key import console_key
 from p2pledger.execution import validator_set
-from p2pledger.fhir.compartments import CLASSES
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.health.consent.restrictions import Restrict
+from p2pledger.health.fhir.compartments import CLASSES
 from p2pledger.health.identity.credentials import CredentialIssue, Group
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.home.home import Home
 from p2pledger.hospital.merge_links import follow_links
-from p2pledger.node.home.home import Home
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.errors import Outage
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.objects.objects import MemoryStore
 from p2pledger.records.reader import ask_for
 from p2pledger.records.vault import Vault
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.vault.discovery_wire import FindChart, SharedIdentity
-from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.proxy_wire import DraftProxyRead
-from p2pledger.vault.service import Caller
-from p2pledger.vault.summary_wire import ListSummaryPage, RecordWindow
-from p2pledger.vault.wire import FetchRecords
+from p2pledger.records.wire.discovery_wire import FindChart, SharedIdentity
+from p2pledger.records.wire.proxy_wire import DraftProxyRead
+from p2pledger.records.wire.service import Caller
+from p2pledger.records.wire.summary_wire import ListSummaryPage, RecordWindow
+from p2pledger.records.wire.wire import FetchRecords
 from p2pledger.wallet.keyring import Patient, Wallet
 from tests.unit.gateway.place import observation, place_in
 from tests.unit.health.ceremonies import Keeper, hold

@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.custodian.service.log_explanations import shown_classes
+from p2pledger.custodian.access_log.explanations import shown_classes
 
 
 @pytest.mark.parametrize(

@@ -12,22 +12,22 @@ import trio
 
 from p2pledger.cli.common.connection import Connection
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.backup import Backups
-from p2pledger.custodian.copy_checks import check_backup_keys, check_last_backup
+from p2pledger.custodian.backup.restore_comparison import Comparison, is_uncompared
+from p2pledger.custodian.backup.restore_losses import check_restore, tables_of
+from p2pledger.custodian.backup.vault import Backups
+from p2pledger.custodian.checks.copies import check_backup_keys, check_last_backup
 from p2pledger.custodian.daemon import own_store
 from p2pledger.custodian.home_state import home_state, stored_height
 from p2pledger.custodian.ingest.seal import prepare_bundle
-from p2pledger.custodian.restore_comparison import Comparison, is_uncompared
-from p2pledger.custodian.restore_losses import check_restore, tables_of
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.health.identity.membership import OrganisationKeyRotate
+from p2pledger.home.home import Home
 from p2pledger.node.home.backup_mark import BackupMark
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import check_stores
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ConfigError, StoreError
 from p2pledger.records.vault import Vault
-from p2pledger.storage.sign_floor import SignFloor
 from p2pledger.wallet.keyring import OrganisationWallet, Wallet
 from tests.unit.cli.town import run, said
 from tests.unit.custodian.test_ingest import PATIENT_BOX, IngestContext, Patient

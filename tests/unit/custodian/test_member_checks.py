@@ -5,16 +5,16 @@ import time
 import pytest
 import trio
 
-from p2pledger.custodian import store_checks
+from p2pledger.applications.vitals.senders import AllowedSenders
+from p2pledger.custodian.backup.restore_losses import tables_of
+from p2pledger.custodian.checks import database as store_checks
+from p2pledger.custodian.checks.emergency import check_emergency_openings
+from p2pledger.custodian.checks.staff import check_staff_list
+from p2pledger.custodian.checks.vitals import check_vitals
 from p2pledger.custodian.emergency.journal import ORGANISATION, Entry, Journal, Progress
-from p2pledger.custodian.emergency_checks import check_emergency_openings
-from p2pledger.custodian.restore_losses import tables_of
-from p2pledger.custodian.service.staff_file import StaffListReader
-from p2pledger.custodian.staff_checks import check_staff_list
-from p2pledger.custodian.vitals_checks import check_vitals
+from p2pledger.custodian.staff.list_file import StaffListReader
 from p2pledger.health.access.emergency import OfflineOpening
-from p2pledger.node.config import Address
-from p2pledger.vitals.senders import AllowedSenders
+from p2pledger.home.config import Address
 from tests.unit.hospital.test_service_checks import home_with
 
 DAY_MS = 86_400_000

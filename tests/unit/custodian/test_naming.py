@@ -2,19 +2,19 @@
 
 import pytest
 
-from p2pledger.custodian.people import naming_changes
-from p2pledger.custodian.people.account_marks import AccountMarks
-from p2pledger.custodian.people.account_rows import AccountRows
-from p2pledger.custodian.people.naming import NamingChanged, check_gateway, require_adt_systems, require_sign_in
-from p2pledger.custodian.people.staff_accounts import StaffAccounts
-from p2pledger.custodian.people.staff_records import Enrolled, enrolment_of
-from p2pledger.custodian.service.staff_file import read_staff_file
-from p2pledger.custodian.service.staff_pushed import PushedStore, PushedUser
-from p2pledger.custodian.service.staff_scim import ScimUser
+from p2pledger.custodian.naming import changes as naming_changes
+from p2pledger.custodian.naming.naming import NamingChanged, check_gateway, require_adt_systems, require_sign_in
+from p2pledger.custodian.staff.account_marks import AccountMarks
+from p2pledger.custodian.staff.account_rows import AccountRows
+from p2pledger.custodian.staff.accounts import StaffAccounts
+from p2pledger.custodian.staff.identity_rows import Enrolled, enrolment_of
+from p2pledger.custodian.staff.list_file import read_staff_file
+from p2pledger.custodian.staff.list_scim import ScimUser
+from p2pledger.custodian.staff.pushed import PushedStore, PushedUser
 from p2pledger.health.identity.credentials import Credential
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vault.naming_wire import CheckNaming, NamingReply, SignIn
+from p2pledger.records.wire.naming_wire import CheckNaming, NamingReply, SignIn
 from tests.unit.custodian.test_enrolment_rows import CUSTODIAN, MRN, NATIONAL, SERVER
 from tests.unit.custodian.test_patient_directory import Registry
 

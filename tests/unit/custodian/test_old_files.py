@@ -16,18 +16,19 @@ import pytest
 
 from p2pledger.custodian.audit_result import last_audit
 from p2pledger.custodian.emergency.store import EmergencyStore
-from p2pledger.custodian.erasure import ErasureFiles
-from p2pledger.custodian.erasure_versions import ErasurePlans
-from p2pledger.custodian.guardian_copies import TABLE as CARDS
+from p2pledger.custodian.erasure.steps import ErasureFiles
+from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.old_files import import_old_files
+from p2pledger.custodian.reads.withheld import WithheldRows
 from p2pledger.custodian.service.database import tables_beside
-from p2pledger.custodian.withheld import WithheldRows
+from p2pledger.custodian.wallet_recovery.guardian_copies import TABLE as CARDS
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.node.home.home import Home, Layout
+from p2pledger.home.home import Home
+from p2pledger.home.layout import Layout
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError
 from p2pledger.records.withheld import WithheldFile
-from p2pledger.store.sql.sqlite import SqliteConnection
+from p2pledger.service.database.sql.sqlite import SqliteConnection
 from tests.unit.client.chain import Chain
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import PID

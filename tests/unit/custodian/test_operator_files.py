@@ -8,12 +8,12 @@ import pytest
 
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.staff_file import StaffListReader, staff_files
+from p2pledger.custodian.staff.list_file import StaffListReader, staff_files
 from p2pledger.gateway.labels.shared_tables import SharedTables
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import InvalidInput, Unavailable
-from p2pledger.store.errors import StoreUnreachable
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.errors import StoreUnreachable
+from p2pledger.service.database.store import Store
 from tests.unit.client.readers import CUSTODIAN
 
 pytestmark = pytest.mark.usefixtures("each_database")

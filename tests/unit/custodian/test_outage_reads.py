@@ -5,30 +5,30 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.copy_keeper import LAG_MS_MAX, CopyKeeper
-from p2pledger.custodian.people.spooled_staff import SpooledStaff
-from p2pledger.custodian.service import spool
-from p2pledger.custodian.service.access_scopes import AccessScopes
+from p2pledger.custodian.access_log import spool
+from p2pledger.custodian.access_log.scopes import AccessScopes
+from p2pledger.custodian.emergency.reasons import EmergencyReasons
+from p2pledger.custodian.reads.withheld import WithheldRows
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.request_rules import is_answered_in_outages
-from p2pledger.custodian.service.staff import Staff
-from p2pledger.custodian.withheld import WithheldRows
+from p2pledger.custodian.staff.registration import Staff
+from p2pledger.custodian.staff.spooled_staff import SpooledStaff
+from p2pledger.custodian.two_machines.copy_keeper import LAG_MS_MAX, CopyKeeper
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.batch_index import IndexSettings
+from p2pledger.records.objects.objects import MemoryStore
 from p2pledger.records.reader import read_records
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import VaultSource
+from p2pledger.records.wire.custodian_wire import CosignEmergency
+from p2pledger.records.wire.privacy_wire import AccessScope
 from p2pledger.records.withheld import WithheldFile
-from p2pledger.store.errors import StoreUnreachable
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
-from p2pledger.vault.custodian_wire import CosignEmergency
-from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.privacy_wire import AccessScope
+from p2pledger.service.database.errors import StoreUnreachable
+from p2pledger.service.database.store import Store
 from p2pledger.wallet.consents import request_access
 from tests.unit.client.readers import CUSTODIAN, PHYSICIAN, Ward
 from tests.unit.custodian import stage

@@ -7,20 +7,20 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.patient_resource import patient_resource
-from p2pledger.custodian.people import naming_changes
-from p2pledger.custodian.people.directory import PatientDirectory, SeveralPatients, TypedNumber, only_one
-from p2pledger.custodian.people.naming import require_adt_systems, require_server
-from p2pledger.custodian.people.survey import survey, unsurveyed
-from p2pledger.custodian.service.admissions import Admissions
+from p2pledger.custodian.naming import changes as naming_changes
+from p2pledger.custodian.naming.naming import require_adt_systems, require_server
+from p2pledger.custodian.patients.admissions import Admissions
+from p2pledger.custodian.patients.details import Demographics, PatientRecord
+from p2pledger.custodian.patients.directory import PatientDirectory, SeveralPatients, TypedNumber, only_one
+from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
+from p2pledger.custodian.patients.index import PeopleTable, Person, identifiers_in
+from p2pledger.custodian.patients.patient_resource import patient_resource
+from p2pledger.custodian.patients.survey import survey, unsurveyed
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
-from p2pledger.custodian.service.patient_details import Demographics, PatientRecord
-from p2pledger.custodian.service.patient_index import PeopleTable, Person, identifiers_in
 from p2pledger.records.batch_index import IndexSettings
+from p2pledger.records.objects.objects import MemoryStore
 from p2pledger.records.vault import Vault
-from p2pledger.vault.enrolment_wire import DetailedEntry
-from p2pledger.vault.objects import MemoryStore
+from p2pledger.records.wire.enrolment_wire import DetailedEntry
 from tests.unit.client import readers
 from tests.unit.client.readers import Ward
 from tests.unit.custodian.test_enrolment_rows import CUSTODIAN, MRN, NATIONAL, SERVER

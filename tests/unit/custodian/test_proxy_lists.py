@@ -5,7 +5,7 @@ import pytest
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.primitives.errors import Code
-from p2pledger.vault.custodian_wire import ChangedReply, ListAllowed, ListChanged
+from p2pledger.records.wire.custodian_wire import ChangedReply, ListAllowed, ListChanged
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import PHYSICIAN, Ward
 from tests.unit.custodian.stage import StagedCustodian

@@ -4,23 +4,23 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2pledger.custodian.service.proxy_requests import ProxyRequests
-from p2pledger.fhir.compartments import CLASSES
+from p2pledger.custodian.reads.proxy_requests import ProxyRequests
 from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
 from p2pledger.health.consent.proxy_limits import ProxyLimit
+from p2pledger.health.fhir.compartments import CLASSES
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.vault.connection import open_vault
-from p2pledger.vault.custodian_wire import CardsReply, ListCards
-from p2pledger.vault.portal_wire import KeepReaderNote, ReaderNote, ReaderNotesReply
-from p2pledger.vault.proxy_wire import (
+from p2pledger.records.wire.connection import open_vault
+from p2pledger.records.wire.custodian_wire import CardsReply, ListCards
+from p2pledger.records.wire.portal_wire import KeepReaderNote, ReaderNote, ReaderNotesReply
+from p2pledger.records.wire.proxy_wire import (
     DraftProxyRead,
     ListNotesAsProxy,
     ListProxyChanges,
     ProxyChangesReply,
     ProxyReadReply,
 )
-from p2pledger.vault.summary_wire import LATEST, RecordWindow
-from p2pledger.vault.wire import Done
+from p2pledger.records.wire.summary_wire import LATEST, RecordWindow
+from p2pledger.records.wire.wire import Done
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import Ward
 from tests.unit.custodian.stage import STRANGER, StagedCustodian

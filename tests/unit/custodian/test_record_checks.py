@@ -7,14 +7,14 @@ from dataclasses import replace
 import pytest
 import trio
 
-from p2pledger.custodian import reader_checks
-from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.backup.vault import Backups
+from p2pledger.custodian.checks import readers as reader_checks
+from p2pledger.custodian.checks.labels import check_labels
+from p2pledger.custodian.checks.records import check_records
 from p2pledger.custodian.daemon import own_store
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.custodian.label_checks import check_labels
-from p2pledger.custodian.record_checks import check_records
-from p2pledger.node.home.home import Home
-from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from tests.unit.cli.town import run
 from tests.unit.custodian.test_member_backup import member_with_chart
 

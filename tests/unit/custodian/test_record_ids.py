@@ -3,18 +3,18 @@
 import pytest
 import trio
 
-from p2pledger.custodian.erasure import EraseOrder, erase_in_vault
-from p2pledger.custodian.service import record_ids
+from p2pledger.custodian.erasure.steps import EraseOrder, erase_in_vault
+from p2pledger.custodian.reads import record_ids
+from p2pledger.custodian.reads.record_ids import RecordIds
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.record_ids import RecordIds
-from p2pledger.fhir.identity import is_globally_unique
+from p2pledger.health.fhir.identity import is_globally_unique
 from p2pledger.health.records.erasure import ErasedPart
 from p2pledger.primitives.errors import Code, Rejected, StoreError
 from p2pledger.records.batch_index import IndexSettings
 from p2pledger.records.id_rows import INDEXED, PROGRESS, USES, VARIOUS, IdRows
 from p2pledger.records.vault import Vault
-from p2pledger.vault.custodian_wire import FindSharedIds, ListAllowed, SharedIdsReply
-from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.records.wire.custodian_wire import FindSharedIds, ListAllowed, SharedIdsReply
+from p2pledger.records.wire.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Patient
 from tests.unit.client.readers import CUSTODIAN, PHYSICIAN
 from tests.unit.custodian.stage import PARTNER, STRANGER

@@ -7,15 +7,15 @@ from pathlib import Path
 import pytest
 
 from p2pledger.custodian.adt.refusals import RefusedMessage, refused_messages
-from p2pledger.custodian.restore_comparison import Restore, restores_of
+from p2pledger.custodian.backup.restore_comparison import Restore, restores_of
+from p2pledger.custodian.patients.deaths import DeathReport
+from p2pledger.custodian.patients.details import Demographics
+from p2pledger.custodian.patients.enrolment_hold import MissingPatient, missing_patients
+from p2pledger.custodian.patients.enrolment_rows import PROVISIONAL, EnrolmentRows
+from p2pledger.custodian.patients.reviews import Review
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.enrolment_hold import MissingPatient, missing_patients
-from p2pledger.custodian.service.enrolment_rows import PROVISIONAL, EnrolmentRows
-from p2pledger.custodian.service.patient_deaths import DeathReport
-from p2pledger.custodian.service.patient_details import Demographics
-from p2pledger.custodian.service.patient_reviews import Review
-from p2pledger.custodian.service.staff_file import StaffListReader
-from p2pledger.vault.enrolment_wire import DetailedEntry
+from p2pledger.custodian.staff.list_file import StaffListReader
+from p2pledger.records.wire.enrolment_wire import DetailedEntry
 from tests.unit.custodian.test_enrolment_rows import CUSTODIAN, MRN, NATIONAL, SERVER
 
 

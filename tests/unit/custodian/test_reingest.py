@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.audit import words
 from p2pledger.custodian.ingest import reingest
 from p2pledger.custodian.ingest.documents import DocumentMetadata, commit_document, document, prepare_document
 from p2pledger.custodian.ingest.exclusions import consents_missing_copies
@@ -26,6 +25,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Height
+from p2pledger.records.audit import words
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import ManifestEntry, open_manifest, seal_manifest
 from p2pledger.records.vault import Vault

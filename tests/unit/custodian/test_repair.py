@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.erasure_replicas import prepare_order, require_batches
-from p2pledger.custodian.repair import repair_vault
+from p2pledger.custodian.backup.repair import repair_vault
+from p2pledger.custodian.erasure.replicas import prepare_order, require_batches
 from p2pledger.health.records import erasure
 from p2pledger.health.records.erasure import ErasedPart
 from p2pledger.primitives.crypto import sha256

@@ -3,7 +3,7 @@
 from typing import get_args
 
 from p2pledger.custodian.service.request_rules import _TABLE, RULES, Senders
-from p2pledger.vault.custodian_wire import CustodianRequest
+from p2pledger.records.wire.custodian_wire import CustodianRequest
 
 
 def sent_by(sender):

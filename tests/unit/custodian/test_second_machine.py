@@ -9,24 +9,26 @@ import pytest
 import trio
 
 from p2pledger.cli.common.connection import own_node
-from p2pledger.custodian import copy_keeper, machines, node_client, upkeep
+from p2pledger.custodian import node_client
+from p2pledger.custodian.access_log import spool
+from p2pledger.custodian.backup.restore_losses import tables_of
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.daemon import VaultProcess, own_vault
-from p2pledger.custodian.erasure import ErasureFiles
+from p2pledger.custodian.erasure.steps import ErasureFiles
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.old_files import import_old_files
-from p2pledger.custodian.restore_losses import tables_of
-from p2pledger.custodian.service import enrolment, spool
+from p2pledger.custodian.patients import enrolment
 from p2pledger.custodian.service.database import custodian_of
+from p2pledger.custodian.two_machines import copy_keeper, machines, upkeep
 from p2pledger.health.access import log
 from p2pledger.health.access.emergency import sign_opening
-from p2pledger.node.home.home import Home
+from p2pledger.health.protocol_versions import four, three
+from p2pledger.home.home import Home
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, Unavailable
-from p2pledger.rules import four, three
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.enrolment_wire import PatientEntry
-from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.enrolment_wire import PatientEntry
+from p2pledger.records.wire.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Wallet
 from tests.alerts import shows
 from tests.postgres import PostgresServer, settings_of

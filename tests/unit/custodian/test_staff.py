@@ -8,7 +8,7 @@ import pytest
 
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service.staff import TABLE, Enrolled, Staff
+from p2pledger.custodian.staff.registration import TABLE, Enrolled, Staff
 from p2pledger.health.identity import credentials, directory
 from p2pledger.health.identity.directory import Identity
 from p2pledger.primitives.codec import encode

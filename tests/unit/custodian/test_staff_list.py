@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from p2pledger.custodian.service import staff_file
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.staff_file import FALLBACK_MS, TABLE, StaffListReader
-from p2pledger.custodian.service.staff_list import ListedPerson, read_staff
-from p2pledger.custodian.service.staff_report import report_on
-from p2pledger.custodian.service.staff_rules import read_rules
+from p2pledger.custodian.staff import list_file as staff_file
+from p2pledger.custodian.staff.list_file import FALLBACK_MS, TABLE, StaffListReader
+from p2pledger.custodian.staff.list_report import report_on
+from p2pledger.custodian.staff.list_rules import read_rules
+from p2pledger.custodian.staff.staff_list import ListedPerson, read_staff
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.wallet.keyring import Custodian
 

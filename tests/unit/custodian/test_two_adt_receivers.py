@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from p2pledger.custodian.adt.receiver import APPLIED, UPDATES_KEPT_MS
-from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.custodian.patients.index import PeopleTable
 from tests.unit.custodian.adt_feed import MRN, NATIONAL, Feed, message, mrg, pid
 from tests.unit.store.probes import raw_bytes, unreachable
 

@@ -6,7 +6,7 @@ from p2pledger.custodian.ingest import unclassified_file
 from p2pledger.custodian.ingest.label_findings import label_findings
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.spans import ExtractedResource
 
 CAMPUS = {"meta": {"security": [{"system": "urn:campus", "code": "north", "display": "North"}]}}
 

@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.wallet_copies import COPIES, COPIES_PER_PATIENT_MAX, WalletCopies
+from p2pledger.custodian.wallet_recovery.wallet_copies import COPIES, COPIES_PER_PATIENT_MAX, WalletCopies
 from p2pledger.health.identity import directory
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
-from p2pledger.vault.wire import Done
+from p2pledger.records.wire.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
+from p2pledger.records.wire.wire import Done
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, STRANGER, StagedCustodian
 from tests.unit.execution.ledger import hash32, id16

@@ -19,11 +19,11 @@ from p2pledger.execution.logs import line_key
 from p2pledger.health import state_keys
 from p2pledger.health.access.log import LogHead, LogLine, line_hash
 from p2pledger.health.access.log_format import PatientLogs
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.codec import encode
-from p2pledger.rules import KNOWN
 from p2pledger.sim.consortium import found
 from p2pledger.state.view import NOTHING
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 LOGS = PatientLogs()
 CONSORTIUM = found(4, Parameters(), rules=3)

@@ -31,13 +31,13 @@ from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.messages import PeerMessage, parse_message
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.engine.statesync.install import install_staged_state
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
+from p2pledger.node.storage.staging import MemoryStagingStore
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.faults import Faults
 from p2pledger.sim.world import World
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
-from p2pledger.storage.staging import MemoryStagingStore
 
 TIP = 200
 STEP_MS = 50

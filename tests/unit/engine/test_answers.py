@@ -14,13 +14,13 @@ from p2pledger.engine.messages import BatchPush, BatchRequest, RangeRequest, Sta
 from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS, ASK_MS, BURST, RateLimit
 from p2pledger.engine.sync import RETRY_MS
 from p2pledger.engine.timers import Timers
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BatchId, Bytes32, Epoch, Height, NodeId, View
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.world import World
-from p2pledger.storage.memory import MemoryLedgerStore
 from tests.attack import Without
 from tests.interfaces.chains import CHAIN, GENESIS, append, body, header
 

@@ -15,11 +15,11 @@ from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.messages import RangeReply, SyncBlock
 from p2pledger.engine.proposals import OriginWindows, Verdict, judge
 from p2pledger.execution.windows import UsedNumbers
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height, Millis
 from p2pledger.sim.application import RegisterApplication
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.attack import Check, Without
 from tests.scenarios.stage import Stage
 from tests.unit.engine.test_proposals import (

@@ -13,10 +13,10 @@ from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.certificates import REACH
 from p2pledger.engine.messages import Certified, HeaderReply, PeerMessage, RangeReply
 from p2pledger.engine.sync import check_range
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.memory import MemoryLedgerStore
 from tests.unit.engine.neighbours import (
     TIP,
     Change,

@@ -15,11 +15,11 @@ from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.gossip import PooledBatch
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.engine.proposals import Selection, build
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.ids import Height, Millis, Nonce
 from p2pledger.primitives.limits import CHECKPOINT_TRANSACTIONS
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS, found
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 pytestmark = pytest.mark.slow
 

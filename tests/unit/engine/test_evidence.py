@@ -20,13 +20,13 @@ from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.node_account import OFFER_MS, NodeAccount
 from p2pledger.engine.ports import PutJournal
 from p2pledger.engine.timers import Timers
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, Millis, NodeId, Nonce, ValidatorId, View
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS, found
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 CONSORTIUM = found(4, Parameters(timeout_ms=300))
 FOUNDING = CONSORTIUM.founding

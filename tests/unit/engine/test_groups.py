@@ -13,14 +13,14 @@ from p2pledger.engine.ports import StateFlush
 from p2pledger.engine.statesync import install, serve
 from p2pledger.engine.statesync.missing import MissingState
 from p2pledger.engine.statesync.received import ROW, ReceivedState, bucket_key
+from p2pledger.node.storage.memory import MemoryStateStore
+from p2pledger.node.storage.staging import MemoryStagingStore
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Height
 from p2pledger.state import tree
 from p2pledger.state.buckets import bucket_of
 from p2pledger.state.tree_shape import SHAPE_KEY, TreeShape
-from p2pledger.storage.memory import MemoryStateStore
-from p2pledger.storage.staging import MemoryStagingStore
-from p2pledger.storage.state_store import LmdbStateStore
 from tests.unit.state.test_tree import Tree
 
 PAIRS = [(number << 495).to_bytes(64, "big") for number in range(256)]

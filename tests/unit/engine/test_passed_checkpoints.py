@@ -10,10 +10,10 @@ from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.gossip import PooledBatch
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.engine.proposals import Selection, build
+from p2pledger.health.protocol_versions import three
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.ids import Millis, Nonce
-from p2pledger.rules import three
 from p2pledger.state import tree
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.unit.execution.ledger import GENESIS_MS, founding_of, key
 from tests.unit.health.world import BERG, registration
 

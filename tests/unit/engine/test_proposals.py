@@ -12,10 +12,10 @@ from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.gossip import BatchPool, PooledBatch
 from p2pledger.engine.proposals import OriginWindows, Selection, Verdict, build, judge, select
 from p2pledger.execution.windows import WINDOW, UsedNumbers
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.ids import Millis, NodeId, Nonce
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS, found
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 CONSORTIUM = found(4, Parameters())
 FOUNDING = CONSORTIUM.founding

@@ -10,9 +10,9 @@ from p2pledger.engine.catchup import passages, range_reply
 from p2pledger.engine.messages import RangeReply
 from p2pledger.engine.ports import AppendBlock, KeepCharter
 from p2pledger.engine.sync import check_range
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, Height
-from p2pledger.storage.memory import MemoryLedgerStore
 from tests.scenarios.epochs import FIRST, FOUNDING, NEWCOMERS, certificate, last_block, passage
 
 PASSAGE = passage(FIRST, NEWCOMERS)

@@ -11,11 +11,11 @@ from p2pledger.consensus.messages import Commit, Signed, statement
 from p2pledger.engine import events as on
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.executor import genesis_flush
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Epoch, Height, Millis, Nonce, View
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS, found
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 PRIMARY = 0
 Holds = Callable[[int, on.EngineEffect], bool]

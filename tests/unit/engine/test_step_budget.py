@@ -11,8 +11,8 @@ from p2pledger.engine.proposals import Selection, Verdict, build, select
 from p2pledger.execution.governance import CastVote
 from p2pledger.execution.steps import steps_of
 from p2pledger.health.deployed.calls import ContractCall
-from p2pledger.rules import three, two
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
+from p2pledger.health.protocol_versions import three, two
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.unit.engine.test_proposals import CONSORTIUM, FOUNDING, GENESIS, NOW, verdict, windows
 
 CALL = ContractCall("a", bytes(32), "f", 10_000, b"\x90")

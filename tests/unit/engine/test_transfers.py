@@ -23,8 +23,8 @@ from p2pledger.engine.messages import (
 from p2pledger.engine.ports import PutBody, PutPruned, StateFlush
 from p2pledger.engine.statesync import install, pruned_blocks, serve
 from p2pledger.engine.statesync.received import ReceivedState
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.ids import BatchId, Height
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.attack import Without
 from tests.unit.engine.neighbours import STEP_MS, TIP, Change, Neighbour, Street, empty_ledger, ledger_with
 

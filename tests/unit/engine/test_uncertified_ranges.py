@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.ports import KeepCertificate
 from p2pledger.engine.uncertified_ranges import UncertifiedRanges
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.memory import MemoryLedgerStore
 from tests.unit.engine.neighbours import TIP, chain, ledger_with
 
 pytestmark = pytest.mark.slow

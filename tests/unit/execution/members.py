@@ -9,10 +9,10 @@ from p2pledger.execution import epoch_configs, proposals
 from p2pledger.execution.execute import execute_block
 from p2pledger.execution.governance import CastVote, Propose, Ready
 from p2pledger.execution.proposals import Change, Proposal, SeatsChange
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.network.certificates import make_certificate
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Epoch, Height, NodeId, ValidatorId
-from p2pledger.rules import KNOWN
 from tests.unit.execution.ledger import Ledger, founding_of, hash32, id16, key
 
 NAMES = ("Berg", "Tal", "See", "Wald", "Feld", "Moor", "Heide")

@@ -9,10 +9,10 @@ from p2pledger.execution import epoch_configs, keys, validator_set
 from p2pledger.execution.chain_recovery import take_over
 from p2pledger.execution.governance import Propose
 from p2pledger.execution.proposals import RulesChange, SeatsChange
+from p2pledger.health.protocol_versions import two
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.rules import two
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
 from tests.unit.chain.lost import LostChain, signed, validator_key_of

@@ -12,13 +12,13 @@ from p2pledger.health import parameters, state_keys
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposit_usage import TableUse
 from p2pledger.health.key_release.deposits import DepositKey
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.health.threshold.encryption import BoxSecret
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Epoch
-from p2pledger.rules import KNOWN
-from p2pledger.threshold.encryption import BoxSecret
 from tests.unit.execution.ledger import id16, key
 from tests.unit.execution.members import NAMES, Members, admission, removal, validator
 from tests.unit.execution.test_evidence import PREPARES, proof

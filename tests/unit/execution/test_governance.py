@@ -9,10 +9,10 @@ from p2pledger.execution import governance, proposals
 from p2pledger.execution.governance import CastVote, Propose, lapsed_candidates
 from p2pledger.execution.proposals import Change, ParametersChange, RulesChange, SeatsChange
 from p2pledger.health.identity.membership import OrganisationSuspend
+from p2pledger.health.protocol_versions import two
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height, NodeId
-from p2pledger.rules import two
 from tests.attack import Without
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.execution.members import NAMES, Members, admission, new_key, newcomer, removal, validator

@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from importlib.resources import files
 from typing import Any
 
-from p2pledger.fhir.code_tables import CodeTable, judge
-from p2pledger.fhir.default_codes import DEFAULT_CODES
-from p2pledger.fhir.sensitivity import marks, restricted
+from p2pledger.health.fhir.code_tables import CodeTable, judge
+from p2pledger.health.fhir.default_codes import DEFAULT_CODES
+from p2pledger.health.fhir.sensitivity import marks, restricted
 
 _SAMPLES = files("p2pledger.samples")
 PATIENTS = ("Eboni_Brekke", "Fidel_Bins", "Louis_Maggio", "Luigi_Wiegand", "Patria_Schimmel", "Trenton_Turner")

@@ -2,12 +2,12 @@
 
 import pytest
 
-from p2pledger.fhir.code_systems import ATC, ICD_9_CM, ICD_10, SNOMED
-from p2pledger.fhir.code_tables import judge, tag_labels
-from p2pledger.fhir.default_codes import DEFAULT_CODES
-from p2pledger.fhir.file_contents import examine
-from p2pledger.fhir.own_tables import read_table
-from p2pledger.fhir.sensitivity import marks
+from p2pledger.health.fhir.code_systems import ATC, ICD_9_CM, ICD_10, SNOMED
+from p2pledger.health.fhir.code_tables import judge, tag_labels
+from p2pledger.health.fhir.default_codes import DEFAULT_CODES
+from p2pledger.health.fhir.file_contents import examine
+from p2pledger.health.fhir.own_tables import read_table
+from p2pledger.health.fhir.sensitivity import marks
 
 GERMAN, FRENCH = "http://fhir.de/CodeSystem/bfarm/icd-10-gm", "https://smt.esante.gouv.fr/terminologie-cim-10"
 

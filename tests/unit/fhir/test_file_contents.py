@@ -6,10 +6,10 @@ from base64 import b64encode
 import pytest
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.cda import read_cda
-from p2pledger.fhir.file_contents import examine, examine_start, with_findings
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.xml_text import DEPTH_MAX
+from p2pledger.health.fhir.cda import read_cda
+from p2pledger.health.fhir.file_contents import examine, examine_start, with_findings
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.xml_text import DEPTH_MAX
 from tests.cda import ACT_CODE, HIV_TEST, ICD_10_CM, SCHIZOPHRENIA, cda, confidential
 
 SCAN = b"%PDF-1.7 scan"

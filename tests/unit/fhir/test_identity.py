@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.identity import name_of
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.identity import name_of
+from p2pledger.health.fhir.spans import ExtractedResource
 
 LASTING = {"system": "urn:lab", "value": "7"}
 

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited
-from p2pledger.fhir.sensitivity import Label
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.inheritance import EarlierRecord, RecordLinks, inherited
+from p2pledger.health.fhir.sensitivity import Label
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput
 
 PSY: set[Label] = {"PSY"}

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from p2pledger.fhir.code_systems import ICD_9_CM, LOINC, SNOMED
-from p2pledger.fhir.code_tables import judge, look_up
-from p2pledger.fhir.own_tables import read_table, read_value_set
-from p2pledger.fhir.table_files import TableFile
+from p2pledger.health.fhir.code_systems import ICD_9_CM, LOINC, SNOMED
+from p2pledger.health.fhir.code_tables import judge, look_up
+from p2pledger.health.fhir.own_tables import read_table, read_value_set
+from p2pledger.health.fhir.table_files import TableFile
 from p2pledger.primitives.errors import InvalidInput
 
 FORMAT_1 = """

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from p2pledger.fhir.patient_identity import PatientIdentity
+from p2pledger.health.fhir.patient_identity import PatientIdentity
 
 SSN, NUMBER = "2.16.840.1.113883.4.1", '<id root="2.999.7" extension="1"/>'
 IDENTIFIERS = [("urn:oid:2.999.7", "1"), ("urn:oid:2.999.7", "old"), (f"urn:oid:{SSN}", "111002330")]

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.dates import instants
-from p2pledger.fhir.pcf import BYTES_MAX, FOREVER_MS, NamedReference, Provision, read_consent
+from p2pledger.health.fhir.dates import instants
+from p2pledger.health.fhir.pcf import BYTES_MAX, FOREVER_MS, NamedReference, Provision, read_consent
 from p2pledger.primitives.errors import InvalidInput, Rejected
 from tests.consents import KINDS, document
 

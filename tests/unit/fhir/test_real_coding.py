@@ -6,11 +6,11 @@ from zipfile import ZipFile
 
 import pytest
 
-from p2pledger.fhir.code_systems import NDC
-from p2pledger.fhir.code_tables import judge, tag_labels
-from p2pledger.fhir.default_codes import DEFAULT_CODES
-from p2pledger.fhir.own_tables import read_table
-from p2pledger.fhir.sensitivity import has_only_unknown_labels, has_security_label, marks
+from p2pledger.health.fhir.code_systems import NDC
+from p2pledger.health.fhir.code_tables import judge, tag_labels
+from p2pledger.health.fhir.default_codes import DEFAULT_CODES
+from p2pledger.health.fhir.own_tables import read_table
+from p2pledger.health.fhir.sensitivity import has_only_unknown_labels, has_security_label, marks
 from p2pledger.primitives.errors import InvalidInput
 from packages.code_tables import code_labels, product_labels, products_in
 
@@ -138,7 +138,7 @@ def test_a_hospital_classifies_its_own_security_labels_but_not_those_of_hl7():
 
 @pytest.mark.slow
 def test_the_large_tables_are_not_loaded_before_a_record_needs_them():
-    script = "import p2pledger.fhir.default_codes as tables; assert tables._table.cache_info().currsize == 1"
+    script = "import p2pledger.health.fhir.default_codes as tables; assert tables._table.cache_info().currsize == 1"
     subprocess.run([sys.executable, "-c", script], check=True)
 
 

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.clinical_dates import clinical_date, month_of
-from p2pledger.fhir.compartments import CLASSES, class_of
-from p2pledger.fhir.resources import local_id, organisation_references, server_of
-from p2pledger.fhir.spans import extract_bundle, extract_ndjson
-from p2pledger.fhir.subjects import PatientResolver
+from p2pledger.health.fhir.clinical_dates import clinical_date, month_of
+from p2pledger.health.fhir.compartments import CLASSES, class_of
+from p2pledger.health.fhir.resources import local_id, organisation_references, server_of
+from p2pledger.health.fhir.spans import extract_bundle, extract_ndjson
+from p2pledger.health.fhir.subjects import PatientResolver
 from p2pledger.primitives.errors import Rejected
 from tests.unit.fhir.samples import BULK_KINDS, PATIENTS, bundle, labels_of, ndjson
 

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.code_tables import CodeTable, judge
-from p2pledger.fhir.default_codes import DEFAULT_CODES
-from p2pledger.fhir.own_tables import read_table, read_value_set
-from p2pledger.fhir.sensitivity import CODES, LABELS, excluded, restricted, within
 from p2pledger.health.consent.contracts import PolicyException
+from p2pledger.health.fhir.code_tables import CodeTable, judge
+from p2pledger.health.fhir.default_codes import DEFAULT_CODES
+from p2pledger.health.fhir.own_tables import read_table, read_value_set
+from p2pledger.health.fhir.sensitivity import CODES, LABELS, excluded, restricted, within
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from tests.unit.fhir.samples import labels_of

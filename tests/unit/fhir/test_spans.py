@@ -7,7 +7,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from p2pledger.fhir.spans import REMARK, BundleEnd, ExtractedResource, LeftOut, extract_bundle, extract_ndjson, read
+from p2pledger.health.fhir.spans import (
+    REMARK,
+    BundleEnd,
+    ExtractedResource,
+    LeftOut,
+    extract_bundle,
+    extract_ndjson,
+    read,
+)
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.fhir.samples import BULK_KINDS, PATIENTS, bundle, ndjson

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, attached_to, subjects_inside
+from p2pledger.health.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, attached_to, subjects_inside
 from p2pledger.primitives.errors import Rejected
 
 HERE, ELSEWHERE = "https://clinic.example/fhir", "https://other.example/fhir"

@@ -20,14 +20,14 @@ from structlog.testing import capture_logs
 from p2pledger.cli.common import clock
 from p2pledger.client.ledger import open_ledger
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service.enrolment import PatientRegistry
-from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.custodian.patients.enrolment import PatientRegistry
+from p2pledger.custodian.patients.index import PeopleTable
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.people import cached_directory
 from p2pledger.health.access import log
 from p2pledger.health.enrolment.status import PatientStatus, status_of
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.records.wire.links import VaultConnectionPool
 from tests.unit.cli.town import run
 from tests.unit.gateway.place import PATIENT, Place, ids, observation, place_in
 

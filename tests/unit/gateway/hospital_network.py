@@ -13,8 +13,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from p2pledger.http.outgoing import Outgoing, load_outgoing
 from p2pledger.network.outgoing_settings import OutgoingSection
+from p2pledger.service.http.outgoing import Outgoing, load_outgoing
 
 HOSTS = ("fhir.cloud.test", "fhir.city.test", "localhost")
 LOGIN = "gateway:s3cret"

@@ -9,8 +9,8 @@ from pathlib import Path
 import httpx2
 import trio
 
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.folder import Addresses, create

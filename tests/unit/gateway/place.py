@@ -19,16 +19,14 @@ from p2pledger.chain.transaction import parse
 from p2pledger.client.links import Links, Node
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.node_client import home_copy_keys
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.execution.execute import BlockEffects
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.fhir.subjects import ABOUT
 from p2pledger.gateway.config import GatewayConfig, validate_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import public_app
@@ -36,31 +34,33 @@ from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.health import queries
 from p2pledger.health.access import log
 from p2pledger.health.access.log import LogLine
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.subjects import ABOUT
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock
-from p2pledger.health_wire.api import NODE, GetCondition, JudgeReply, Reply, Request, Submit, SubmitMany
-from p2pledger.health_wire.copy_api import FollowRows
-from p2pledger.health_wire.dry_run_api import JudgeAccess
-from p2pledger.health_wire.lease_api import LeaseQuery
-from p2pledger.http.client import client
-from p2pledger.judge.state_copy import FOLDER, StateCopy
+from p2pledger.health.wire.api import NODE, GetCondition, JudgeReply, Reply, Request, Submit, SubmitMany
+from p2pledger.health.wire.copy_api import FollowRows
+from p2pledger.health.wire.dry_run_api import JudgeAccess
+from p2pledger.health.wire.lease_api import LeaseQuery
+from p2pledger.home.home import Home
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.row_feed import RowFeed
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Height
+from p2pledger.records.judge.state_copy import FOLDER, StateCopy
+from p2pledger.records.objects.objects import MemoryStore
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Vault
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.custodian_wire import CustodianRequest
+from p2pledger.records.wire.service import Caller, vault_port
+from p2pledger.records.wire.wire import Answer, Question
+from p2pledger.service.http.client import client
 from p2pledger.state.view import Writes
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import CustodianRequest
-from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.service import Caller, vault_port
-from p2pledger.vault.wire import Answer, Question
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 from tests.unit.cli.town import NAMES, HomesChain, TownNode, condition_of

@@ -4,10 +4,10 @@ from pathlib import Path
 
 from p2pledger.gateway.store import spool_location
 from p2pledger.gateway.stores import Stores
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
-from p2pledger.vault.details_wire import AccessDetail, Requestor
+from p2pledger.home.store_settings import Location
+from p2pledger.records.wire.details_wire import AccessDetail, Requestor
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
 
 KEYS = StoreKeys.derive(bytes(32), "gateway")
 PID, LEASE = b"p" * 16, b"p2gl" + b"l" * 12

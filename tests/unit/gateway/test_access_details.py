@@ -9,18 +9,18 @@ import pytest
 import trio
 from fhir.resources.R4B.auditevent import AuditEvent
 
-from p2pledger.audit.access_details import latest
+from p2pledger.custodian.access_log.details import AccessDetails
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.sources import lists
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
-from p2pledger.store.queues import Queue
-from p2pledger.vault.details_wire import AccessDetail
-from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.records.audit.access_details import latest
+from p2pledger.records.wire.details_wire import AccessDetail
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.service.database.queues import Queue
+from p2pledger.service.http.errors import RequestError
 from tests.unit.audit.test_balp import PROFILES, faults
 from tests.unit.gateway.next_door import next_door
 from tests.unit.gateway.place import Place, ids, observation

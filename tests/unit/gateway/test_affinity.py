@@ -20,11 +20,11 @@ from p2pledger.gateway.api.handlers import read_body
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import NO_TOKEN, RequestError
-from p2pledger.http.memory import MemoryBudget
-from p2pledger.http.portal_wire import VERIFIED_CALLER
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import NO_TOKEN, RequestError
+from p2pledger.service.http.memory import MemoryBudget
+from p2pledger.service.http.portal_wire import VERIFIED_CALLER
 
 CALLERS = {worker_of(name, 2): {"Authorization": name} for name in "abcdefgh"}
 SIGNED = Bearer("issuer", CALLERS[1]["Authorization"], Scopes.parse("patient/*.rs?code=1"), "7", True, None, 1.5)

@@ -17,8 +17,8 @@ from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.disclosure.journal import contradictions
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.health import ops_app
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.service.http.errors import RequestError
 from tests.alerts import RULES, shows
 from tests.unit.gateway.place import HOUR_MS, Place, observation, place_in
 from tests.unit.gateway.test_late_reports import SEARCH, outage, send_journal

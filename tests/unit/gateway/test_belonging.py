@@ -10,12 +10,12 @@ from unittest.mock import patch
 import httpx2
 import pytest
 
-from p2pledger.custodian.service.access_preview import AccessPreview
-from p2pledger.custodian.service.chart_wholes import ChartWholes
-from p2pledger.fhir.editing import edited
+from p2pledger.custodian.reads.access_preview import AccessPreview
+from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
+from p2pledger.health.fhir.editing import edited
 from p2pledger.primitives.errors import Code
 from p2pledger.records.consent_names import names_of
 from tests.consents import data, deny, permit

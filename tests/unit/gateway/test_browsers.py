@@ -9,8 +9,8 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from p2pledger.gateway.api.admission import WAITING_PER_CALLER_MAX, Admission
 from p2pledger.gateway.api.responses.metadata import configuration
 from p2pledger.gateway.config import LimitsSection, validate_config
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.place import Place, observation
 
 OURS, STRANGE = {"Origin": "https://app.example"}, {"Origin": "https://else.example"}

@@ -15,7 +15,7 @@ from p2pledger.gateway.operations.export_jobs import Exports
 from p2pledger.gateway.operations.export_store import ExportStore
 from p2pledger.gateway.sources import overlay_export
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.errors import StoreUnreachable
+from p2pledger.service.database.errors import StoreUnreachable
 from p2pledger.wallet.consents import Scope
 from tests.unit.gateway import place as hospital
 from tests.unit.gateway.place import HospitalServer, Place, observation

@@ -6,13 +6,13 @@ import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey
 
-from p2pledger.custodian.service.staff import Staff
+from p2pledger.custodian.staff.registration import Staff
 from p2pledger.demo.issuer import Issuer
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.settings import TokensSection
-from p2pledger.http.auth.tokens import Provider
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Unavailable
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.settings import TokensSection
+from p2pledger.service.http.auth.tokens import Provider
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
 
 pytestmark = pytest.mark.slow

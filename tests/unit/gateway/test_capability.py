@@ -12,7 +12,7 @@ from p2pledger.gateway.api.responses.metadata import configuration
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.matching import can_evaluate
-from p2pledger.http.errors import FHIR_JSON
+from p2pledger.service.http.errors import FHIR_JSON
 from tests.unit.gateway.place import Place, about_ann
 from tests.unit.gateway.vaults import vault_place
 

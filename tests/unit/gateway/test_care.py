@@ -15,8 +15,8 @@ import httpx2
 import pytest
 
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.primitives.errors import Code
 from tests.consents import consent, data, deny, labels, permit

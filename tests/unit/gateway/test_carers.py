@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from p2pledger.health.access.contracts import pop_bytes
 from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
 from p2pledger.health.consent.proxy_limits import ProxyLimit
-from p2pledger.http.federation_wire import (
+from p2pledger.primitives.codec import decode
+from p2pledger.service.http.federation_wire import (
     CHART_PATH,
     CHART_REPLY,
     OCTETS,
@@ -20,7 +21,6 @@ from p2pledger.http.federation_wire import (
     SealedPage,
     sign_request,
 )
-from p2pledger.primitives.codec import decode
 from p2pledger.wallet.keyring import Wallet
 from tests.unit.gateway.place import _settings, observation
 from tests.unit.gateway.test_limited_proxy import DEED

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from p2pledger.custodian.service.staff import Staff
+from p2pledger.custodian.staff.registration import Staff
 from p2pledger.gateway.health import check_gateway, may_miss_merges, run_checks
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.primitives.errors import Code, Rejected

@@ -15,8 +15,8 @@ from joserfc.jwk import RSAKey
 
 from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.upstream.credentials import upstream_auth
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.errors import RequestError
 
 pytestmark = pytest.mark.slow
 GOOGLE, TOKEN_URL = "https://healthcare.cloud.test/fhir", "https://oauth2.cloud.test/token"

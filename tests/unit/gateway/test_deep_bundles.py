@@ -3,7 +3,7 @@
 import pytest
 
 from p2pledger.gateway.writes import documents, sent_bundles
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 BUNDLE = b"""{"resourceType": "Bundle", "type": "transaction", "entry": [{
     "fullUrl": "List/1", "request": {"method": "POST", "url": "List"},

@@ -10,19 +10,19 @@ import trio
 from msgspec.structs import replace
 from starlette.requests import Request
 
-from p2pledger.custodian.service.enrolment_rows import WAITING
-from p2pledger.custodian.service.patient_details import PatientRecord
-from p2pledger.custodian.service.patient_index import PeopleTable
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.custodian.patients.details import PatientRecord
+from p2pledger.custodian.patients.enrolment_rows import WAITING
+from p2pledger.custodian.patients.index import PeopleTable
 from p2pledger.gateway import bulk_enrolment
 from p2pledger.gateway.disclosure.journal import sender as journal_sender
 from p2pledger.gateway.upstream.traits import PROFILES, ServerTraits
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.proxies import is_deceased
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.identity.directory import identity_of
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import KNOWN
 from p2pledger.wallet.enrolment import objection
 from tests.unit.gateway.enrolling import MRN, Hospital, first_day, hospital_in, link, peer_activity, person
 from tests.unit.gateway.place import PATIENT, ids

@@ -7,9 +7,9 @@ from base64 import b64encode
 import pytest
 import trio
 
-from p2pledger.audit.access_details import action_of
 from p2pledger.gateway.formats.fhir_xml import to_json
 from p2pledger.gateway.r4 import MAINTAINABLE
+from p2pledger.records.audit.access_details import action_of
 from p2pledger.wallet.consents import Scope
 from tests.mhd import created, provide
 from tests.unit.gateway.place import observation, place_in

@@ -12,12 +12,12 @@ import trio
 from p2pledger.gateway.operations.export_files import LIFETIME_S, MANIFEST_FILE, ExportLimits
 from p2pledger.gateway.operations.export_jobs import owner_of
 from p2pledger.gateway.operations.export_store import ExportStore, RunEnded
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.home.store_settings import Location
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.place import Place, observation
 
 

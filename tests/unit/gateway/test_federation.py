@@ -8,9 +8,9 @@ import pytest
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.gateway.wiring import RunningGateway
 from p2pledger.health.access.leases import is_opening
-from p2pledger.http.federation_wire import PATH, AskRecords, sign_request
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis
+from p2pledger.service.http.federation_wire import PATH, AskRecords, sign_request
 from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.gateway.next_door import NextDoor, next_door
 from tests.unit.gateway.place import Place, ids, observation

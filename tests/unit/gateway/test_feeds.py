@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.fhir.sensitivity import coding_of
+from p2pledger.health.fhir.sensitivity import coding_of
 from tests.unit.gateway.place import ids, observation
 from tests.unit.gateway.test_access_details import details
 from tests.unit.gateway.test_everyday_writes import AMEND, HIDDEN, numbered, responses, stored, to

@@ -5,10 +5,10 @@ import json
 import pytest
 
 from p2pledger.demo.r4_server import sample
-from p2pledger.fhir.patching import exact_json
 from p2pledger.gateway.formats import fhir_xml
 from p2pledger.gateway.formats.fhir_xml import NotConvertible, to_json, to_xml, unconvertible_entry
 from p2pledger.gateway.formats.media_types import negotiate
+from p2pledger.health.fhir.patching import exact_json
 
 XML = (
     '<Observation xmlns="http://hl7.org/fhir"><id value="a"/>'

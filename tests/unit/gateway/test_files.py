@@ -3,7 +3,7 @@
 import pytest
 
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import EVERYTHING
 from tests.unit.gateway.place import ids, observation
 from tests.unit.gateway.test_overlay import HIV

@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 
 import p2pledger.gateway
-from p2pledger.custodian.role_limits import NO_LIMITS, RoleLimits
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import NotGranted, Opened, Released, Unopened
 from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Origin, Trail
 from p2pledger.gateway.search.paging import Slice
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.role_limits import NO_LIMITS, RoleLimits
 
 ANN, BEN = b"a" * 16, b"b" * 16
 READ = LogEntry("read")

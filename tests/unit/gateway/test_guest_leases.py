@@ -14,9 +14,9 @@ from p2pledger.gateway.federation.guest_pages import GuestPages
 from p2pledger.gateway.operations import member_requests
 from p2pledger.gateway.sources.patience import SHORT_WAIT_S, SUSPECT_S, Patience
 from p2pledger.health.access.leases import is_close, is_opening
-from p2pledger.http import federation_wire as wire
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import decode
+from p2pledger.service.http import federation_wire as wire
+from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import Scope, grant_consent
 from tests.unit.gateway import test_long_charts
 from tests.unit.gateway.place import DEFAULT_LEASES, HOUR_MS, observation, place_in

@@ -8,10 +8,10 @@ import trio
 from p2pledger.gateway import hints as hints_module
 from p2pledger.gateway.hints import Hints, HintTable, sharing_hints
 from p2pledger.gateway.sources.locator import _RECENT_CHARTS
-from p2pledger.http.errors import RequestError
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.home.store_settings import Location
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import RequestError
 
 TABLE, KEY = HintTable("places", 60, texts_max=10), ("ann", "\ud800")
 

@@ -4,10 +4,10 @@ import pytest
 import trio
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.custodian.role_limits import RoleLimitsSection, RoleLimitTable, store_role_limits
 from p2pledger.gateway.hospital_rules import GatewayRules
 from p2pledger.primitives.errors import ConfigError, Unavailable
-from p2pledger.vault.rules_wire import PART_BYTES
+from p2pledger.records.wire.rules_wire import PART_BYTES
+from p2pledger.service.role_limits import RoleLimitsSection, RoleLimitTable, store_role_limits
 from tests.unit.gateway.place import ids, observation, place_in
 
 pytestmark = pytest.mark.slow

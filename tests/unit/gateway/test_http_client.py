@@ -11,10 +11,10 @@ from starlette.responses import Response
 
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.upstream.credentials import TokenFile, UpstreamAuth
-from p2pledger.http import transport
-from p2pledger.http.client import client, get, post
-from p2pledger.http.errors import RequestError
-from p2pledger.http.server import serve_at
+from p2pledger.service.http import transport
+from p2pledger.service.http.client import client, get, post
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.server import serve_at
 from tests.unit.gateway.test_http_server import config, own_certificate
 
 OK = b"HTTP/1.1 200 OK\r\n"

@@ -26,9 +26,9 @@ from p2pledger.gateway.api.handlers import read_body
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.http import connection, server
-from p2pledger.http.memory import MemoryBudget, MemoryLimit, reserve
-from p2pledger.http.service import port_config
+from p2pledger.service.http import connection, server
+from p2pledger.service.http.memory import MemoryBudget, MemoryLimit, reserve
+from p2pledger.service.http.service import port_config
 
 MIB = 1024 * 1024
 LONG = b"x" * (32 * MIB)
@@ -238,7 +238,7 @@ def own_certificate() -> bytes:
 
 
 async def test_only_a_used_connection_to_an_uncrowded_port_may_idle_for_long(nursery, monkeypatch):
-    monkeypatch.setattr("p2pledger.http.connection.SHORT_IDLE_S", 1)
+    monkeypatch.setattr("p2pledger.service.http.connection.SHORT_IDLE_S", 1)
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 3)
     (url,) = await nursery.start(server.serve_at, Response(status_code=204), port_config("127.0.0.1:0"))
     connect = partial(trio.open_tcp_stream, "127.0.0.1", int(url.rpartition(":")[2]))

@@ -14,8 +14,8 @@ import pytest
 
 from p2pledger.custodian.adt.mllp import Frame
 from p2pledger.custodian.adt.receiver import Receiver
-from p2pledger.custodian.service.patient_index import PeopleTable
-from p2pledger.node.config import AdtSection
+from p2pledger.custodian.patients.index import PeopleTable
+from p2pledger.home.config import AdtSection
 from p2pledger.wallet.keyring import Wallet
 from tests.unit.custodian.adt_feed import message, pid
 from tests.unit.gateway.enrolling import MRN, Hospital, hospital_in, link, peer_activity, person

@@ -10,7 +10,7 @@ from p2pledger.gateway.disclosure.journal.store import Journal, JournalEntry, Jo
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId, Millis, Nonce
-from p2pledger.store.errors import LockBusy
+from p2pledger.service.database.errors import LockBusy
 from tests.unit.gateway.stores import stores_in
 
 pytestmark = pytest.mark.usefixtures("each_database")

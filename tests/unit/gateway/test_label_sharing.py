@@ -13,10 +13,10 @@ from p2pledger.gateway.labels.sharing import LabelSharing
 from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.traits import ServerTraits
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
 from tests.unit.fhir.test_inheritance import a, to
 from tests.unit.gateway.place import ASK_EVERY_TIME, DEFAULT_LEASES, NO_LEASES, ids, observation, place_in
 from tests.unit.gateway.test_chart_labels import BASE, DOUBTFUL, HIV, NORMAL, ChartServer, extracted, marked, pulses

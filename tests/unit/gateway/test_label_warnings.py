@@ -6,8 +6,8 @@ from base64 import b64encode
 import pytest
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
+from p2pledger.health.fhir.sensitivity import coding_of
 
 CAMPUS, SWISS_NORMAL = (
     {"system": "urn:campus", "code": "north"},

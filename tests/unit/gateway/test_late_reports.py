@@ -6,19 +6,19 @@ import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from p2pledger.audit.sentences import Explainer
 from p2pledger.client.access_marks import shown_in_outage_ms
 from p2pledger.client.export import verify_export
-from p2pledger.custodian.service import staff
+from p2pledger.custodian.staff import registration as staff
 from p2pledger.gateway.disclosure.access_log import proven_log
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.disclosure.journal.store import JournalEntry
 from p2pledger.health import state_keys
+from p2pledger.health.i18n import ENGLISH
 from p2pledger.health.identity import directory
-from p2pledger.i18n import ENGLISH
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
+from p2pledger.records.audit.sentences import Explainer
 from p2pledger.wallet.consents import ConsentCard
 from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
 from tests.unit.gateway.test_access_details import events

@@ -9,16 +9,16 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from p2pledger.audit.leases import first_hash, next_hash
-from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.access_log.details import AccessDetails
 from p2pledger.custodian.service.database import Tables
 from p2pledger.gateway.disclosure import detail_queue
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.health.access.leases import LeaseClose
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.lock_rows import LockRow
-from p2pledger.store.queues import Queue
+from p2pledger.records.audit.leases import first_hash, next_hash
+from p2pledger.service.database.lock_rows import LockRow
+from p2pledger.service.database.queues import Queue
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.gateway.stores import LEASE, PID, detail, stores_in
 

@@ -6,9 +6,9 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.audit.leases import check_leases
 from p2pledger.gateway.serve import public_app
 from p2pledger.gateway.wiring import GatewaySetup, open_gateway
+from p2pledger.records.audit.leases import check_leases
 from tests.unit.gateway.lease_steps import STEPS, stop_at
 from tests.unit.gateway.place import DEFAULT_LEASES, Place, observation, place_in
 

@@ -7,11 +7,11 @@ import pytest
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.gateway.stores import Stores
-from p2pledger.store import admin
-from p2pledger.store.continuity import FailoverWatch
-from p2pledger.store.restores import BackupMark
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.home.store_settings import Location
+from p2pledger.service.database import admin
+from p2pledger.service.database.continuity import FailoverWatch
+from p2pledger.service.database.restores import BackupMark
+from p2pledger.service.database.store import Store
 from tests.postgres import PostgresServer, wait_until
 from tests.unit.gateway.stores import KEYS, LEASE, detail
 from tests.unit.gateway.test_lease_chains import OTHER, begin

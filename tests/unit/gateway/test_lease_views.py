@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.audit.sentences import Explainer
 from p2pledger.cli.common import clock
 from p2pledger.cli.main import exit_status
 from p2pledger.client.releases import Releases
-from p2pledger.custodian.service.access_details import AccessDetails
-from p2pledger.i18n import ENGLISH
+from p2pledger.custodian.access_log.details import AccessDetails
+from p2pledger.health.i18n import ENGLISH
 from p2pledger.primitives.errors import ProofError
+from p2pledger.records.audit.sentences import Explainer
 from tests.unit.cli.town import run, said
 from tests.unit.gateway.place import place_in
 from tests.unit.gateway.test_leases import SEARCH, admit_ann, closed

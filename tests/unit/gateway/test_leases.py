@@ -9,15 +9,15 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from p2pledger.audit.leases import CheckedLease, check_leases
 from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.gateway.disclosure.leases.closer import GRACE_MS
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.health.access.leases import is_close, is_opening
 from p2pledger.health.identity.credentials import CredentialIssue, CredentialRevoke
 from p2pledger.health.identity.directory import IdentitySuspend
-from p2pledger.vault.connection import open_vault
-from p2pledger.vault.privacy_wire import ExplainedReply, ExplainLines, ExplainShown, LineRef
+from p2pledger.records.audit.leases import CheckedLease, check_leases
+from p2pledger.records.wire.connection import open_vault
+from p2pledger.records.wire.privacy_wire import ExplainedReply, ExplainLines, ExplainShown, LineRef
 from p2pledger.wallet.consents import Scope, grant_consent
 from tests.unit.gateway.enrolling import link, person
 from tests.unit.gateway.frozen_time import FrozenTime

@@ -9,10 +9,10 @@ from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.reader import ask_for, read_records
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.vault.custodian_wire import DescribeChart, ListCards, ListSlips
-from p2pledger.vault.details_wire import ListDetails
-from p2pledger.vault.effects_wire import DescribeEffects
-from p2pledger.vault.wire import Done
+from p2pledger.records.wire.custodian_wire import DescribeChart, ListCards, ListSlips
+from p2pledger.records.wire.details_wire import ListDetails
+from p2pledger.records.wire.effects_wire import DescribeEffects
+from p2pledger.records.wire.wire import Done
 from p2pledger.wallet.consents import RepresentedPatient, Scope, decision_of, grant_consent
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import PHYSICIAN, Ward

@@ -6,15 +6,15 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from p2pledger.custodian.service.list_progress import ListProgress
+from p2pledger.custodian.reads.list_progress import ListProgress
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
 from p2pledger.gateway.time_limits import fail_after_limit
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import ChangedReply, ListAllowed, ListChanged
-from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.vault.search_wire import AskListProgress
-from p2pledger.vault.wire import AskStandIn
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.custodian_wire import ChangedReply, ListAllowed, ListChanged
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.records.wire.search_wire import AskListProgress
+from p2pledger.records.wire.wire import AskStandIn
 from tests.unit.execution.ledger import id16, key
 
 CUSTODIAN, REPLICA = (VaultAddress(name, "host", 1, bytes(32)) for name in ("custodian", "replica"))

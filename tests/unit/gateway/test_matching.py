@@ -6,10 +6,10 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.subsets import subset
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import RequestError
 
 RECORDS: list[dict[str, Any]] = [
     {

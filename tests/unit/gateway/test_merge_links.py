@@ -9,11 +9,11 @@ import pytest
 from p2pledger.gateway.people.changed_links import ChangedLinks, import_sweep_position
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.traits import ServerTraits
-from p2pledger.http.errors import RequestError
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import Code
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.enrolling import MRN, hospital_in, link, peer_activity, person
 from tests.unit.gateway.place import ids, observation
 from tests.unit.gateway.test_enrolment import object_with_wallet

@@ -7,14 +7,14 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.gateway import wiring
 from p2pledger.gateway.federation import exchange
 from p2pledger.gateway.sources.remote import RemoteGatewayReader
-from p2pledger.http.errors import RequestError
-from p2pledger.http.federation_wire import PATH
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.federation_wire import PATH
 from tests.unit.gateway.place import Place, observation
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import entries, lakeside, matches, person, warnings

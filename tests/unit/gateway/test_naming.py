@@ -8,8 +8,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from p2pledger.custodian.people.checks import check_people
-from p2pledger.custodian.people.staff_records import enrolment_of
+from p2pledger.custodian.checks.identities import check_people
+from p2pledger.custodian.staff.identity_rows import enrolment_of
 from p2pledger.demo.gateway import served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server

@@ -2,9 +2,9 @@
 
 import pytest
 
-from p2pledger.fhir.editing import edited
-from p2pledger.fhir.sensitivity import coding_of, marks
 from p2pledger.gateway.writes.next_version import next_version
+from p2pledger.health.fhir.editing import edited
+from p2pledger.health.fhir.sensitivity import coding_of, marks
 
 HIV, PSY, NORMAL = map(coding_of, ("HIV", "PSY", "N"))
 INLINE = "http://hl7.org/fhir/uv/security-label-ds4p/StructureDefinition/extension-inline-sec-label"

@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.audit.leases import first_hash, next_hash
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.cli.services.gateway_contradicted import list_or_remove
 from p2pledger.gateway import old_files
@@ -30,7 +29,8 @@ from p2pledger.gateway.stores import Stores
 from p2pledger.health.access.leases import LeaseClose
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
-from p2pledger.vault.details_wire import AccessDetail
+from p2pledger.records.audit.leases import first_hash, next_hash
+from p2pledger.records.wire.details_wire import AccessDetail
 from tests.unit.gateway.stores import LEASE, PID, detail, stores_in
 
 

@@ -16,13 +16,13 @@ from p2pledger.gateway.operations.export_files import MANIFEST_FILE
 from p2pledger.gateway.operations.export_jobs import owner_of
 from p2pledger.gateway.operations.export_store import ExportStore
 from p2pledger.gateway.people.staff_keys import StaffKeys
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
-from p2pledger.store.settings import Location
-from p2pledger.store.sql.sqlite import SqliteConnection
-from p2pledger.store.store import Store
-from p2pledger.vault.objects import MemoryStore
+from p2pledger.home.store_settings import Location
+from p2pledger.records.objects.objects import MemoryStore
+from p2pledger.service.database.sql.sqlite import SqliteConnection
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 
 RECORDED, KEYS = Path(__file__).with_name("recorded") / "services-0.3.0", StaffKeys(bytes(32), bytes(16))
 EXPIRES_S, JOB = 1_791_674_507, "2b9609e5c3403101532bffbf4b27607c4d9398625b3a285df231fb68e2fc8287"

@@ -11,8 +11,8 @@ from p2pledger.gateway.disclosure.journal import sender
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.staff_readers import StaffReaders
 from p2pledger.health.identity.credentials import CredentialRevoke
-from p2pledger.vault.enrolment_wire import EnrolForRead
-from p2pledger.vault.judge_wire import GetChartNames
+from p2pledger.records.wire.enrolment_wire import EnrolForRead
+from p2pledger.records.wire.judge_wire import GetChartNames
 from tests.privacy.harness import installation
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.play import play

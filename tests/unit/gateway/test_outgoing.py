@@ -20,16 +20,16 @@ from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.health import check_gateway
 from p2pledger.gateway.operations.subscription_sender import SubscriptionSender
 from p2pledger.gateway.operations.subscription_store import allowed_by
-from p2pledger.http import routing
-from p2pledger.http.client import client, get, post
-from p2pledger.http.errors import RequestError
-from p2pledger.http.outgoing import NO_SETTINGS, load_outgoing
 from p2pledger.network.outgoing_settings import OutgoingSection
 from p2pledger.portal import gateway_client
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.notices.relay import forwarding_route
 from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http import routing
+from p2pledger.service.http.client import client, get, post
+from p2pledger.service.http.errors import RequestError
+from p2pledger.service.http.outgoing import NO_SETTINGS, load_outgoing
 from tests.unit.cli.town import run, said
 from tests.unit.gateway.hospital_network import Network
 
@@ -38,7 +38,7 @@ from tests.unit.gateway.hospital_network import Network
 async def network(tmp_path, nursery, monkeypatch):
     (tmp_path / "empty").touch()
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "empty"))  # Loading the machine's authorities is slow.
-    monkeypatch.setattr("p2pledger.http.outgoing._system_trust", ssl.create_default_context)
+    monkeypatch.setattr("p2pledger.service.http.outgoing._system_trust", ssl.create_default_context)
     monkeypatch.setattr(routing, "CONNECTIONS_MAX", 1)  # A connection that is not returned fails the next request.
     return Network(tmp_path, nursery)
 

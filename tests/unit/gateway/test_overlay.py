@@ -7,10 +7,10 @@ import httpx2
 import pytest
 
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.service import staff
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.custodian.staff import registration as staff
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.health.consent.evaluator import role_handle
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Millis, Nonce

@@ -8,7 +8,7 @@ import pytest
 
 from p2pledger.gateway.errors import NO_SERVICE
 from p2pledger.gateway.sources.overlay import OverlayReader
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
 

@@ -7,12 +7,12 @@ from random import Random
 import pytest
 
 from p2pledger.demo.r4_server import sample
-from p2pledger.fhir.patching import exact_json
-from p2pledger.fhir.patching.fhirpath_patch import apply
-from p2pledger.fhir.patching.patch_work import PatchWork
-from p2pledger.fhir.patching.validation import flaws
 from p2pledger.gateway.formats.patches import Patch, require_no_new_flaws
-from p2pledger.http.errors import RequestError
+from p2pledger.health.fhir.patching import exact_json
+from p2pledger.health.fhir.patching.fhirpath_patch import apply
+from p2pledger.health.fhir.patching.patch_work import PatchWork
+from p2pledger.health.fhir.patching.validation import flaws
+from p2pledger.service.http.errors import RequestError
 
 MARK = {"extension": [{"url": "urn:mark", "valueBoolean": True}]}
 HOME, WORK = {"use": "home", "value": "1", "rank": 1}, {"use": "work", "value": "2"}
@@ -183,7 +183,7 @@ def test_ten_times_the_operations_on_ten_times_the_list_take_about_ten_times_the
 
 
 def test_a_patch_that_no_index_can_serve_is_refused_at_the_limit(monkeypatch):
-    monkeypatch.setattr("p2pledger.fhir.patching.patch_work._STEPS_MIN", 0)
+    monkeypatch.setattr("p2pledger.health.fhir.patching.patch_work._STEPS_MIN", 0)
     search = operation("delete", "telecom.where(use != 'home')")
     with pytest.raises(RequestError) as refusal:
         patched(fhirpath_patch(*[search] * 100), json.dumps(with_numbers(100)).encode())

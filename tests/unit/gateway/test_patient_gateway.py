@@ -14,8 +14,8 @@ from p2pledger.client.epochs import Epochs
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup, open_patient_gateway
-from p2pledger.http.client import client
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.service.http.client import client
 from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.client.readers import PATIENT_BOX, Ward
 from tests.unit.custodian.stage import StagedCustodian

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from p2pledger.fhir.authorship import PATIENT_REPORTED
+from p2pledger.health.fhir.authorship import PATIENT_REPORTED
 from tests.unit.gateway.place import observation
 from tests.unit.gateway.test_everyday_writes import AMEND, stored
 from tests.unit.gateway.test_overlay_write import ANN, send

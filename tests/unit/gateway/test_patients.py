@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.primitives.ids import Bytes16
 from tests.unit.gateway.place import Place, ids, observation
 

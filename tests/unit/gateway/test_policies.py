@@ -14,12 +14,12 @@ from p2pledger.health.access.leases import is_opening
 from p2pledger.health.deployed.changes import Change, Retire
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
-from p2pledger.judge.state_copy import StateCopy
+from p2pledger.health.protocol_versions import four
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.limits import BLOCK_STEPS_MAX
-from p2pledger.rules import four
-from p2pledger.vault.custodian_wire import ChartReply, DescribeChart
+from p2pledger.records.judge.state_copy import StateCopy
+from p2pledger.records.wire.custodian_wire import ChartReply, DescribeChart
 from p2pledger.wallet.consents import Scope, grant_consent
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.gateway.frozen_time import FrozenTime

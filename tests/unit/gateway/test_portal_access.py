@@ -12,15 +12,15 @@ import trio
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from p2pledger.custodian.role_limits import store_role_limits
 from p2pledger.demo.gateway import served
 from p2pledger.gateway.config import RoleLimitsSection
 from p2pledger.gateway.serve import public_app
-from p2pledger.http.portal_wire import READER_TARGET, PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Unavailable
+from p2pledger.service.http.portal_wire import READER_TARGET, PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.service.role_limits import store_role_limits
 from tests.unit.gateway.place import Place, observation, place_in
 
 pytestmark = pytest.mark.slow

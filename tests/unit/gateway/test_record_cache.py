@@ -6,9 +6,9 @@ import pytest
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.demo.r4_server import sample
-from p2pledger.fhir.code_tables import CodeTable
-from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, read
 from p2pledger.gateway.upstream.record_cache import RecordCache
+from p2pledger.health.fhir.code_tables import CodeTable
+from p2pledger.health.fhir.spans import BundleEnd, ExtractedResource, FileItem, read
 from p2pledger.primitives.errors import InvalidInput
 
 RECORD = '{"resourceType": "Observation", "id": "é", "code": {"system": "s", "code": "1"}, "value": 1.50}'

@@ -5,10 +5,10 @@ import shutil
 
 import pytest
 
-from p2pledger.custodian.restore_comparison import Comparison, identities_of, restores_of
-from p2pledger.custodian.restore_losses import _undone_imports
-from p2pledger.custodian.service.enrolment_hold import EnrolmentHeld, missing_patients
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.backup.restore_comparison import Comparison, identities_of, restores_of
+from p2pledger.custodian.backup.restore_losses import _undone_imports
+from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld, missing_patients
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.health import state_keys
 from p2pledger.health.access import log
 from p2pledger.health.consent.blocks import ReaderBlock

@@ -11,7 +11,7 @@ import trio
 from p2pledger.gateway.r4 import OVERLAY, REMOTE, VAULT, Interface
 from p2pledger.gateway.requests import parse
 from p2pledger.gateway.search import page_orders
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
 from tests.unit.gateway.test_overlay_write import ANN, send

@@ -11,11 +11,11 @@ from p2pledger.gateway.api import members
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.federation import exchange
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers
-from p2pledger.http import federation_wire as wire
-from p2pledger.http.portal_wire import CosignedPortalRead, PortalColleague, SignedPortalRead
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.vault.custodian_wire import ListCosigned
+from p2pledger.records.wire.custodian_wire import ListCosigned
+from p2pledger.service.http import federation_wire as wire
+from p2pledger.service.http.portal_wire import CosignedPortalRead, PortalColleague, SignedPortalRead
 from p2pledger.wallet.consents import Scope
 from tests.unit.execution.ledger import id16
 from tests.unit.gateway.next_door import next_door

@@ -10,9 +10,9 @@ from trio.testing import MockClock
 from p2pledger.gateway.sources.failover import NEXT_SERVICE_S, FailoverLinks
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import FindIdentifier, IdentifierReply
-from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.custodian_wire import FindIdentifier, IdentifierReply
+from p2pledger.records.wire.links import VaultConnectionPool
 from tests.unit.execution.ledger import id16, key
 
 FIRST, SECOND = (VaultAddress("City", "host", port, NodeId(bytes(32))) for port in (1, 2))

@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.role_limits import RoleLimitTable
 from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.store import Journal
@@ -15,6 +14,7 @@ from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.identity import directory
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError
+from p2pledger.service.role_limits import RoleLimitTable
 from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.client.readers import Ward
 from tests.unit.custodian.stage import PARTNER, StagedCustodian

@@ -9,7 +9,7 @@ import trio
 from p2pledger.gateway import hints
 from p2pledger.gateway.config import ExportsSection
 from p2pledger.gateway.operations import subscription_sender
-from p2pledger.store.settings import StoreSection
+from p2pledger.home.store_settings import StoreSection
 from tests import s3
 from tests.postgres import PostgresServer, settings_of
 from tests.unit.gateway.place import ids, observation

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from p2pledger.audit.access_details import for_patient
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, UNIDENTIFIED_WITHHELD
 from p2pledger.gateway.upstream.charts import place as place_records
 from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.records.audit.access_details import for_patient
 from tests.unit.gateway.place import observation
 from tests.unit.gateway.test_access_details import details
 from tests.unit.gateway.test_overlay import HIV

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.fhir.compartments import RELATED_CLASSES, class_of
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.upstream import files
 from p2pledger.health.consent.contracts import PolicyException
+from p2pledger.health.fhir.compartments import RELATED_CLASSES, class_of
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place, ids, observation

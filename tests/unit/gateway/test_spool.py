@@ -15,7 +15,6 @@ import pytest
 import trio
 from msgspec import structs
 
-from p2pledger.audit.leases import check_leases
 from p2pledger.demo.gateway import free_port
 from p2pledger.gateway import serve, stores
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
@@ -30,10 +29,11 @@ from p2pledger.gateway.store import spool_location
 from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.wiring import GatewaySetup, open_gateway
 from p2pledger.health.access.leases import is_opening
+from p2pledger.home.store_settings import Location, StoreSection
 from p2pledger.primitives.errors import UnusableStore
-from p2pledger.store.errors import CommitUnknown, StoreUnreachable
-from p2pledger.store.settings import Location, StoreSection
-from p2pledger.store.store import Store
+from p2pledger.records.audit.leases import check_leases
+from p2pledger.service.database.errors import CommitUnknown, StoreUnreachable
+from p2pledger.service.database.store import Store
 from tests.alerts import shows
 from tests.postgres import PostgresServer, settings_of
 from tests.unit.gateway.place import DEFAULT_LEASES, HOUR_MS, Place, ids, observation, place_in

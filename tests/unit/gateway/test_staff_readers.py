@@ -5,9 +5,9 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service import staff
-from p2pledger.custodian.service.external_readers import ReaderDirectory
-from p2pledger.custodian.service.staff_credentials import personal_group
+from p2pledger.custodian.reads.external_readers import ReaderDirectory
+from p2pledger.custodian.staff import registration as staff
+from p2pledger.custodian.staff.credentials import personal_group
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.people import staff_readers
 from p2pledger.health.consent.contracts import PolicyException, role_handle
@@ -16,9 +16,9 @@ from p2pledger.health.identity.credentials import Group
 from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from p2pledger.vault.judge_wire import JudgeRequest
-from p2pledger.vault.links import CONNECTIONS_MAX, VaultConnectionPool
-from p2pledger.vault.staff_wire import GetStaffGroups, StaffGroups
+from p2pledger.records.wire.judge_wire import JudgeRequest
+from p2pledger.records.wire.links import CONNECTIONS_MAX, VaultConnectionPool
+from p2pledger.records.wire.staff_wire import GetStaffGroups, StaffGroups
 from p2pledger.wallet.consents import grant_consent, issue_credential
 from tests.consents import consent, permit
 from tests.unit.gateway.place import HOUR_MS, NO_LEASES, ids, observation, place_in

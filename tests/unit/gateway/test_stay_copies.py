@@ -11,13 +11,13 @@ import pytest
 import trio
 from msgspec import structs
 
-from p2pledger.custodian.erasure import EraseLetter, erase_in_vault, make_order
-from p2pledger.custodian.erasure_decision import ErasureDecider
-from p2pledger.custodian.erasure_versions import ErasurePlans
+from p2pledger.custodian.erasure.decision import ErasureDecider
+from p2pledger.custodian.erasure.steps import EraseLetter, erase_in_vault, make_order
+from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.service.database import Tables
-from p2pledger.fhir.sensitivity import coding_of
+from p2pledger.health.fhir.sensitivity import coding_of
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.version_history import Lineage, last_versions

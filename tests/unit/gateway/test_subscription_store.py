@@ -22,10 +22,10 @@ from p2pledger.gateway.operations.subscription_store import (
     SubscriptionStore,
     allowed_by,
 )
-from p2pledger.http.errors import RequestError
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.home.store_settings import Location
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.place import Place, ids, observation
 
 pytestmark = pytest.mark.slow

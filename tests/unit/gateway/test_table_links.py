@@ -3,13 +3,13 @@
 import pytest
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.gateway.federation import discovery
 from p2pledger.gateway.federation.discovery import Demographics
 from p2pledger.gateway.sources.table_links import TableLinks
 from p2pledger.gateway.sources.vault import VaultCustodian
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.vault.discovery_wire import ConfirmChart
+from p2pledger.records.wire.discovery_wire import ConfirmChart
 from tests.unit.gateway.test_merged_chart import NEWEST_FIRST, SEARCH, fill
 from tests.unit.gateway.test_vault_ids import BEN, about, bundle, statuses, two_charts
 from tests.unit.gateway.two_hospitals import lakeside, matches, person, warnings

@@ -9,10 +9,10 @@ from joserfc import jws
 from joserfc.jwk import ECKey
 from structlog.testing import capture_logs
 
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.settings import TokensSection
-from p2pledger.http.auth.tokens import Bearer, Provider
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.settings import TokensSection
+from p2pledger.service.http.auth.tokens import Bearer, Provider
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.place import Place, observation
 
 ISSUER, BASE, NOW_S = "https://login.city.example/adfs", "https://fhir.city.example/r4", 1_800_000_000

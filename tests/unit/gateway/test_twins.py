@@ -12,7 +12,7 @@ from p2pledger.gateway.operations.subscription_sender import SubscriptionSender
 from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.overlay_export import OverlayExport
 from p2pledger.gateway.writes import overlay
-from p2pledger.store import file_locks, lock_rows
+from p2pledger.service.database import file_locks, lock_rows
 from tests.unit.gateway.place import ids, observation
 from tests.unit.gateway.test_bulk_data import consenting, ids_in
 from tests.unit.gateway.test_directory import EVERYTHING, HIV, MADE, PRESCRIPTION, WITH_DRUGS

@@ -5,10 +5,10 @@ from contextlib import closing
 
 import pytest
 
-from p2pledger.custodian.service import enrolment
+from p2pledger.custodian.patients import enrolment
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from p2pledger.vault.enrolment_wire import EnrolForRead
+from p2pledger.records.wire.enrolment_wire import EnrolForRead
 from tests.unit.gateway.enrolling import MRN, hospital_in, link, person
 from tests.unit.gateway.place import ids
 from tests.unit.portal.test_duplicate_bans import ban, refuse_writes

@@ -7,7 +7,7 @@ import pytest
 from starlette.requests import Request
 from starlette.responses import Response
 
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.wallet.consents import Scope
 from tests.consents import data, deny, permit
 from tests.unit.gateway.frozen_time import FrozenTime

@@ -8,7 +8,7 @@ import httpx2
 import pytest
 
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 
 BASE = "http://fhir.internal/r4"
 

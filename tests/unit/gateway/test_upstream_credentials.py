@@ -18,8 +18,8 @@ from trio.testing import MockClock
 
 from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.upstream.credentials import upstream_auth
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.errors import RequestError
 
 BASE, TOKEN_URL, NOW_S = "https://ehr.example/fhir", "https://login.example/token", 1_800_000_000
 

@@ -8,7 +8,7 @@ import pytest
 from p2pledger.gateway.files.large_json import TextWithFiles
 from p2pledger.gateway.writes.sent_bundles import EntryRequest
 from p2pledger.gateway.writes.upstream_replies import require_all_stored, send_record, send_transaction
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.test_upstream import BASE, upstream
 
 CREATE, UPDATE = EntryRequest("POST", "Flag"), EntryRequest("PUT", "Flag/a", 'W/"1"')

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.audit.disclosures import AccessStatement
+from p2pledger.records.audit.disclosures import AccessStatement
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import PID

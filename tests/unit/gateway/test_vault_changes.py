@@ -3,8 +3,8 @@
 import pytest
 
 from p2pledger.custodian.client import ChartListing, CustodianClient
+from p2pledger.custodian.patients.reviews import Review, ReviewRows
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_reviews import Review, ReviewRows
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.enrolment import objection

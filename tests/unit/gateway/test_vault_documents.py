@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from p2pledger.fhir.sensitivity import coding_of
 from p2pledger.gateway.files.content import CHUNK_BYTES
 from p2pledger.gateway.writes import vault_files
+from p2pledger.health.fhir.sensitivity import coding_of
 from tests.cda import HIV_TEST, PATIENT, cda
 from tests.mhd import SOURCE_ID, locations, order_number, provide
 from tests.unit.gateway.place import ids

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.hints import Hints
@@ -21,9 +21,9 @@ from p2pledger.gateway.sources.merged_source import ChartSource
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.enrolment.merges import PatientMerge
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from p2pledger.vault.custodian_wire import FindSharedIds, SharedIdsReply
+from p2pledger.records.wire.custodian_wire import FindSharedIds, SharedIdsReply
+from p2pledger.service.http.errors import RequestError
 from tests.unit.client.readers import CUSTODIAN
 from tests.unit.execution.ledger import id16, key
 from tests.unit.gateway.two_hospitals import entries

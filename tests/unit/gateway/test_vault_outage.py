@@ -2,8 +2,8 @@
 
 import pytest
 
-from p2pledger.custodian.service.intake import RecordIntake
-from p2pledger.store.errors import StoreUnreachable
+from p2pledger.custodian.writes.intake import RecordIntake
+from p2pledger.service.database.errors import StoreUnreachable
 from tests.unit.gateway.vaults import finding, vault_place
 
 pytestmark = pytest.mark.slow

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.service import chart_lists
+from p2pledger.custodian.patients.index import PeopleTable, Person
+from p2pledger.custodian.reads import chart_lists
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.hints import Hints
@@ -17,7 +17,7 @@ from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.merged_source import ChartSource
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_links import VaultLinks
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.errors import RequestError
 from tests.unit.client.readers import CUSTODIAN
 from tests.unit.execution.ledger import id16
 from tests.unit.gateway.test_vault_ids import BEN, Links, about, add_member, chart_of, statuses, two_charts

@@ -10,8 +10,8 @@ from p2pledger.custodian.client import ChartListing, CustodianClient
 from p2pledger.gateway.sources import vault_search, vault_sessions
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.wholes import Whole
-from p2pledger.vault.custodian_wire import ShowAccess
-from p2pledger.vault.service import Caller
+from p2pledger.records.wire.custodian_wire import ShowAccess
+from p2pledger.records.wire.service import Caller
 from tests.unit.custodian.stage import GATEWAY, PARTNER, STRANGER
 from tests.unit.gateway.place import ids
 from tests.unit.gateway.test_overlay import HIV

@@ -10,9 +10,9 @@ import pytest
 
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.r4 import VAULT
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
 from tests.unit.health.world import PID
 

@@ -12,13 +12,13 @@ from wsproto.events import AcceptConnection, BytesMessage, CloseConnection, Even
 
 from p2pledger.client.links import Node
 from p2pledger.demo.gateway import served
-from p2pledger.health_wire.api import AccountReply, Challenge, GetAccount, Reply, Welcome
-from p2pledger.http.websocket import BUSY, NO_FRAME, NODE_UNREACHABLE, UNKNOWN_NODE, BrowserRelay, RelayLimits
+from p2pledger.health.wire.api import AccountReply, Challenge, GetAccount, Reply, Welcome
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import Tag
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import NodeId
+from p2pledger.service.http.websocket import BUSY, NO_FRAME, NODE_UNREACHABLE, UNKNOWN_NODE, BrowserRelay, RelayLimits
 from tests.network.stage import CHAIN, HOST, PATIENCE_S, member
 from tests.network.test_accounts import node_of, who
 from tests.network.test_clients import ALICE, BOB
@@ -172,7 +172,7 @@ def replace_chain(challenge: Challenge) -> Challenge:
 def test_visitors_are_told_apart_by_what_they_cannot_choose(host: str, visitor: str) -> None:
     from starlette.websockets import WebSocket
 
-    from p2pledger.http.websocket import visitor_of
+    from p2pledger.service.http.websocket import visitor_of
 
     async def nothing(*_: object) -> None: ...
 

@@ -14,9 +14,9 @@ from p2pledger.gateway.config import ExportsSection
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.serve import public_app
 from p2pledger.gateway.wiring import GatewaySetup, open_gateway
-from p2pledger.store.errors import StoreUnreachable
-from p2pledger.store.sql.database import Database
-from p2pledger.store.store import Store
+from p2pledger.service.database.errors import StoreUnreachable
+from p2pledger.service.database.sql.database import Database
+from p2pledger.service.database.store import Store
 from tests.unit.gateway.place import Place
 
 

@@ -13,9 +13,8 @@ from prometheus_client import CollectorRegistry
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.ingest.label_settings import DEFAULTS
-from p2pledger.custodian.role_limits import RoleLimitTable
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.gateway.api.export import ExportHandler
@@ -43,13 +42,14 @@ from p2pledger.gateway.stores import Stores
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.conditions import ConditionLocks
 from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
-from p2pledger.http.auth.settings import TokensSection
-from p2pledger.http.auth.tokens import Provider
-from p2pledger.http.client import client
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.auth.settings import TokensSection
+from p2pledger.service.http.auth.tokens import Provider
+from p2pledger.service.http.client import client
+from p2pledger.service.role_limits import RoleLimitTable
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, StagedCustodian

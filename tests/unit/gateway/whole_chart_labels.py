@@ -8,10 +8,10 @@ from typing import Any, TypeAlias
 from urllib.parse import parse_qs
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.inheritance import identifiers_of
-from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.sensitivity import Label
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.inheritance import identifiers_of
+from p2pledger.health.fhir.resources import local_id
+from p2pledger.health.fhir.sensitivity import Label
+from p2pledger.health.fhir.spans import ExtractedResource
 
 LabelsByKey: TypeAlias = Mapping[tuple[str, str], set[Label]]
 _CHART = (

@@ -5,6 +5,9 @@ from dataclasses import dataclass, field
 
 from p2pledger.execution import keys as execution_keys
 from p2pledger.execution import validator_set
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.long_term import LongTerm, LongTermHolder
+from p2pledger.health.threshold.participant import Participant
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import key_duties
 from p2pledger.health.threshold_key.contracts import ActiveKey
@@ -12,9 +15,6 @@ from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Epoch, ValidatorId
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.long_term import LongTerm, LongTermHolder
-from p2pledger.threshold.participant import Participant
 from tests.unit.execution.ledger import Ledger, key
 
 

@@ -4,6 +4,7 @@ from copy import copy
 from functools import cache
 
 from p2pledger.health.registry import decode_event
+from p2pledger.health.threshold.dkg import CeremonyId
 from p2pledger.health.threshold_key import contracts
 from p2pledger.health.threshold_key.contracts import CeremonyMoved, LtsInit
 from p2pledger.health.threshold_key.key_keeper import CeremonyRequest, Send
@@ -11,7 +12,6 @@ from p2pledger.health.threshold_key.share_reports import ShareReport
 from p2pledger.primitives.errors import Code
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
-from p2pledger.threshold.dkg import CeremonyId
 from tests.unit.execution.ledger import hash32
 from tests.unit.execution.members import validator
 from tests.unit.health.ceremonies import Keeper

@@ -13,10 +13,10 @@ from p2pledger.health.medicines.contracts import (
 )
 from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.health.medicines.trade_keys import PERIOD_MS, TradeKeyTerms
+from p2pledger.health.protocol_versions import two
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.rules import two
 from tests.unit.execution.ledger import HOUR_MS, Ledger, founding_of, id16, key
 
 MAKER, TRADER, CORNER, MARKET, AGENCY = (key(name) for name in ("Maker", "Trader", "Corner", "Market", "Agency"))

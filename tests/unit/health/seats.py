@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from p2pledger.execution.contract import Duty
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.health.threshold_key.key_keeper import (
@@ -23,7 +24,6 @@ from p2pledger.health.threshold_key.key_keeper import (
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import NodeId, ValidatorId
-from p2pledger.threshold.participant import seeded
 from tests.unit.execution.ledger import Ledger
 from tests.unit.health.ceremonies import keepers_of
 

@@ -2,14 +2,14 @@
 
 import pytest
 
+from p2pledger.health.threshold import group
+from p2pledger.health.threshold.dkg import Deal, SealedShare
+from p2pledger.health.threshold.encryption import seal
+from p2pledger.health.threshold.participant import seeded
+from p2pledger.health.threshold.shamir import Polynomial, lagrange
 from p2pledger.health.threshold_key import contracts
 from p2pledger.health.threshold_key.contracts import LtsActivate, LtsDeal
 from p2pledger.primitives.errors import Code
-from p2pledger.threshold import group
-from p2pledger.threshold.dkg import Deal, SealedShare
-from p2pledger.threshold.encryption import seal
-from p2pledger.threshold.participant import seeded
-from p2pledger.threshold.shamir import Polynomial, lagrange
 from tests.unit.health.ceremonies import hold
 from tests.unit.health.holders import FOUR, REFRESH, SECOND, holders
 

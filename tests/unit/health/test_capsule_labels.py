@@ -4,8 +4,8 @@ from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.key_release.recovery_release import recovery_label
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.key_release import AccessContext
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.key_release import AccessContext
 from tests.unit.execution.ledger import hash32, id16
 
 CHAIN, CUSTODIAN, PID, BATCH, ZEROS = hash32("chain"), id16("Berg"), id16("patient"), id16("batch"), bytes(16)

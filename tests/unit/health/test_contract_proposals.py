@@ -8,8 +8,8 @@ from p2pledger.execution.governance import CastVote, Periods, Ready
 from p2pledger.health.deployed import catalogue, keys
 from p2pledger.health.deployed.changes import Deploy
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers, open_proposals
+from p2pledger.health.protocol_versions import three
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import three
 from tests.unit.execution.ledger import Ledger, founding_of, id16, key
 from tests.unit.health.deployed_world import Chain
 from tests.unit.health.world import BERG, DAY_MS, SEE, TAL

@@ -2,10 +2,10 @@
 
 import pytest
 
+from p2pledger.health.threshold.dkg import Phase
 from p2pledger.health.threshold_key import share_reports
 from p2pledger.health.threshold_key.share_reports import ShareReport
 from p2pledger.primitives.errors import Code
-from p2pledger.threshold.dkg import Phase
 from tests.unit.execution.ledger import key
 from tests.unit.execution.members import new_key, validator
 from tests.unit.health.ceremonies import seat_at

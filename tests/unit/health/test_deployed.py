@@ -15,10 +15,10 @@ from p2pledger.health.deployed.changes import Close, Deploy, Retire
 from p2pledger.health.deployed.proposals import ContractAgree, ContractPropose, open_numbers
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.health.identity.membership import OrganisationSuspend
+from p2pledger.health.protocol_versions import three
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import three
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
 from tests.fuzz import contract_programs

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from p2pledger.health.identity.membership import OrganisationSuspend
 from p2pledger.health.key_release.deposit_check import VerifiedCapsule, VerifiedDeposit, to_check
+from p2pledger.health.threshold.one_time import OneTime
 from p2pledger.primitives.errors import Code
-from p2pledger.threshold.one_time import OneTime
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.one_time import OneTimeChart
 from tests.unit.health.test_versions import erase

@@ -6,10 +6,10 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.execution.proposals import ParametersChange
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposits import DepositKey
+from p2pledger.health.threshold.encryption import BoxSecret
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
-from p2pledger.threshold.encryption import BoxSecret
 from tests.unit.execution.ledger import key
 from tests.unit.execution.members import NAMES, Members, admission, removal, validator
 

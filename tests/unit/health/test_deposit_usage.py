@@ -7,13 +7,13 @@ from p2pledger.health.key_release import deposit_usage, deposits, lost_shares
 from p2pledger.health.key_release.deposit_usage import TableUse
 from p2pledger.health.key_release.deposits import DepositAck, DepositKey, bits_of
 from p2pledger.health.key_release.lost_shares import LostShares
+from p2pledger.health.protocol_versions import two
 from p2pledger.health.records.batches import CompartmentCount
 from p2pledger.health.records.versions import RecordSupersede, Revision
+from p2pledger.health.threshold.long_term import ThresholdKey
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import two
-from p2pledger.threshold.long_term import ThresholdKey
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.one_time import OneTimeChart, secret_of
 from tests.unit.health.test_versions import erase

@@ -1,6 +1,6 @@
 """F-17: the emergency openings of one machine reach the chain in their order, each once, beside all other sequences."""
 
-from p2pledger import rules
+from p2pledger.health import protocol_versions as rules
 from p2pledger.health.access.emergency import sign_opening
 from p2pledger.health.access.emergency_sequences import EmergencySequenceAnchor, sequence_start
 from p2pledger.primitives.errors import Code

@@ -5,6 +5,9 @@ from msgspec.structs import replace
 
 from p2pledger.execution import validator_set
 from p2pledger.execution.proposals import RulesChange, SeatsChange
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.health.threshold.dkg import CeremonyId, Phase
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.health.threshold_key import contracts, share_reports
 from p2pledger.health.threshold_key.contracts import LtsDeal, LtsInit, LtsJustify
 from p2pledger.health.threshold_key.holder_rules import PROOF_VALID_MS
@@ -12,9 +15,6 @@ from p2pledger.health.threshold_key.key_keeper import REFRESH_AGAIN_MS, Ceremony
 from p2pledger.health.threshold_key.share_reports import HeldShare, ShareReport
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import KNOWN
-from p2pledger.threshold.dkg import CeremonyId, Phase
-from p2pledger.threshold.participant import seeded
 from tests.unit.execution.ledger import key
 from tests.unit.execution.members import NAMES, Members, new_key, newcomer, removal, validator
 from tests.unit.health.seats import Seat, active, run, seats_of, until_active, wait_out_the_phase

@@ -26,10 +26,10 @@ from p2pledger.health.medicines.contracts import (
 )
 from p2pledger.health.medicines.holders import CurrentHolders, TradeKeyTakenOver, TradeKeyTakeOver
 from p2pledger.health.medicines.trade_keys import TradeKeyStop
+from p2pledger.health.protocol_versions import three
 from p2pledger.health.registry import decode_event
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import three
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.medicines import AGENCY, CORNER, MAKER, MARKET, PHARMACIES, TRADER, Trade, account, short, units
 from tests.unit.health.test_break_glass import AUDITOR, breaks, finding, ward

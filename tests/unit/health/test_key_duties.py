@@ -5,14 +5,14 @@ from msgspec.structs import replace
 
 from p2pledger.execution.contract import Call
 from p2pledger.health import state_keys
+from p2pledger.health.threshold import dkg, group
+from p2pledger.health.threshold.dkg import Deal, Phase
 from p2pledger.health.threshold_key import contracts, holder_rules, key_duties
 from p2pledger.health.threshold_key.contracts import LtsComplaint, LtsInit, LtsJustify
 from p2pledger.health.threshold_key.key_duties import CeremonyMessages
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Refused
-from p2pledger.threshold import dkg, group
-from p2pledger.threshold.dkg import Deal, Phase
 from tests.unit.execution.ledger import hash32, key
 from tests.unit.execution.members import Members, validator
 from tests.unit.health.ceremonies import hold

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from p2pledger.health import state_keys
 from p2pledger.health.key_release.release_receipts import ReleaseReceipt, ReportedReleases
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.health.threshold_key import contracts
 from p2pledger.health.threshold_key.contracts import LtsDeal, LtsInit
 from p2pledger.health.threshold_key.key_keeper import (
@@ -24,7 +25,6 @@ from p2pledger.health.threshold_key.key_keeper import (
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.threshold.participant import seeded
 from tests.unit.execution.ledger import HOUR_MS, hash32, key
 from tests.unit.execution.members import Members, validator
 from tests.unit.health.ceremonies import seat_at

@@ -22,9 +22,9 @@ from p2pledger.health.medicines.contracts import (
 )
 from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.health.medicines.trade_keys import TradeKeyStop
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.health.registry import decode_event
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import KNOWN
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.medicines import AGENCY, CORNER, MAKER, MARKET, TRADER, Trade, account, short, units
 

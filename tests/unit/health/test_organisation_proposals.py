@@ -14,11 +14,11 @@ from p2pledger.health.identity.organisation_proposals import (
     decode_numbers,
     open_proposals,
 )
+from p2pledger.health.protocol_versions import three
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.rules import three
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.execution.members import NAMES, Members, removal
 

@@ -14,7 +14,7 @@ from p2pledger.health.consent.proxy_rules import NoConfidentialAge
 from p2pledger.health.consent.restrictions import PermissionGrant
 from p2pledger.health.enrolment.decisions import decide
 from p2pledger.health.enrolment.merges import PatientSeparate
-from p2pledger.health_wire.patient_api import GetConsentState
+from p2pledger.health.wire.patient_api import GetConsentState
 from p2pledger.node.client_port.merged_consents import consent_state
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code

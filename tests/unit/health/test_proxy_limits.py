@@ -33,8 +33,8 @@ from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.identity.guardian_state import Freeze, GuardianSet, freeze_bytes, guardian_commit, sorted_commits
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
 from p2pledger.health.records.erasure import EraseRequest
-from p2pledger.health_wire.api import GetConsents
-from p2pledger.health_wire.patient_api import GetConsentState, GetMergedConsents
+from p2pledger.health.wire.api import GetConsents
+from p2pledger.health.wire.patient_api import GetConsentState, GetMergedConsents
 from p2pledger.node.client_port.merged_consents import bare_consents, consent_state, merged_consents
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode

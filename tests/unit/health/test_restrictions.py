@@ -5,6 +5,7 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.applications.trials.consents import objects
 from p2pledger.chain.genesis import Parameters
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent import older_form
@@ -12,10 +13,9 @@ from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException, a
 from p2pledger.health.consent.restrictions import ChartPart, DefaultRestore, NamedReader, PermissionGrant, Restrict
 from p2pledger.health.enrolment import decisions
 from p2pledger.health.policies.conditions import Condition
+from p2pledger.health.protocol_versions import four
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import four
 from p2pledger.state.memory import FREQUENT_USES
-from p2pledger.trials.consents import objects
 from p2pledger.wallet.consent_entries import ConsentDocument, entries_of
 from p2pledger.wallet.consents import RepresentedPatient, grant_consent
 from tests.unit.execution.ledger import id16

@@ -7,13 +7,13 @@ from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposit_usage import TableUse
 from p2pledger.health.key_release.deposits import DepositKey
 from p2pledger.health.key_release.share_census import ABANDONED_MS, Holdings, ShareCount, count_shares, endangered
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.one_time import ONE_TIME_EPOCH
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 from tests.unit.execution.ledger import id16, key
 from tests.unit.execution.members import NAMES, Members, newcomer, validator
 from tests.unit.health.ceremonies import hold, keepers_of

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from p2pledger.execution import validator_set
 from p2pledger.execution.proposals import Proposal, RulesChange
 from p2pledger.health import state_keys
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.health.threshold_key import holder_rules, share_reports
 from p2pledger.health.threshold_key.holder_rules import ProvingOrganisations
 from p2pledger.health.threshold_key.share_reporter import AGAIN_MS, ShareReporter
@@ -13,7 +14,6 @@ from p2pledger.health.threshold_key.share_reports import ReportedShares, ShareRe
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, Refused
-from p2pledger.threshold.participant import seeded
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.execution.members import admission, new_key, removal, validator
 from tests.unit.health.holders import FOUR, REFRESH, holders, rekeyed

@@ -10,8 +10,8 @@ from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.health.identity import directory
 from p2pledger.health.identity.membership import OrganisationRekey, OrganisationResume, OrganisationSuspend
 from p2pledger.health.identity.organisation_proposals import OrganisationPropose
+from p2pledger.health.protocol_versions import four
 from p2pledger.primitives.errors import Code, InvalidInput
-from p2pledger.rules import four
 from tests.unit.execution.ledger import founding_of, hash32, id16, key
 from tests.unit.execution.members import admission, new_key
 from tests.unit.health.test_organisation_proposals import clinic

@@ -1,8 +1,8 @@
 """Where everything stands in the state, byte for byte: other programs prove things about these keys."""
 
 from p2pledger.health import state_keys
+from p2pledger.health.threshold.dkg import CeremonyId
 from p2pledger.primitives.crypto import sha256
-from p2pledger.threshold.dkg import CeremonyId
 
 A, B, ACCOUNT = b"a" * 16, b"b" * 16, b"k" * 32
 

@@ -26,10 +26,10 @@ from p2pledger.health.identity.stolen_keys import KeyRevoke
 from p2pledger.health.medicines.contracts import UnitsEnd
 from p2pledger.health.medicines.trade_keys import TradeKeyStop
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
+from p2pledger.health.protocol_versions import four, three
 from p2pledger.health.records.erasure import EraseRequest
 from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.rules import four, three
 from tests.fuzz.records import sample_of
 from tests.unit.execution.ledger import codes, hash32, id16, key
 from tests.unit.health.medicines import AGENCY, MAKER, PHARMACIES, TRADER, Trade, units

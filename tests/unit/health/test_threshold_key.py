@@ -5,7 +5,11 @@ from msgspec.structs import replace
 
 from p2pledger.chain.validators import faults
 from p2pledger.health import state_keys
+from p2pledger.health.protocol_versions import one
 from p2pledger.health.registry import decode_event
+from p2pledger.health.threshold.dkg import CeremonyId, Phase
+from p2pledger.health.threshold.group import base_times
+from p2pledger.health.threshold.shamir import combine
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import key_duties
 from p2pledger.health.threshold_key.contracts import (
@@ -19,10 +23,6 @@ from p2pledger.health.threshold_key.contracts import (
 )
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import one
-from p2pledger.threshold.dkg import CeremonyId, Phase
-from p2pledger.threshold.group import base_times
-from p2pledger.threshold.shamir import combine
 from tests.unit.execution.ledger import Ledger, codes, founding_of, hash32, key
 from tests.unit.health.ceremonies import Keeper, hold, keepers_of, seat_at
 

@@ -8,8 +8,8 @@ from p2pledger.health.identity.membership import OrganisationResume, Organisatio
 from p2pledger.health.medicines import trade_keys
 from p2pledger.health.medicines.contracts import PackShip
 from p2pledger.health.medicines.trade_keys import KEYS_PER_PERIOD, PERIOD_MS, TradeKeyStop, may_dispense, may_trade
+from p2pledger.health.threshold.participant import seeded
 from p2pledger.primitives.errors import Code
-from p2pledger.threshold.participant import seeded
 from tests.attack import Without
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.medicines import AGENCY, CORNER, MAKER, MARKET, PHARMACIES, TRADER, Trade, account, short

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from p2pledger.health import state_keys, trials
+from p2pledger.health.protocol_versions import two
 from p2pledger.health.registry import decode_event
 from p2pledger.health.trials import (
     PHASES,
@@ -23,7 +24,6 @@ from p2pledger.health.trials import (
     study_of,
 )
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import two
 from tests.attack import Without
 from tests.unit.execution.ledger import Ledger, founding_of, hash32, id16, key
 

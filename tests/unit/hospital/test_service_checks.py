@@ -11,17 +11,18 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from starlette.responses import PlainTextResponse
 
-from p2pledger.custodian import member_checks, record_checks
 from p2pledger.custodian.adt.listener import Listener
-from p2pledger.custodian.backup import Backups
-from p2pledger.custodian.copy_checks import check_last_backup
+from p2pledger.custodian.backup.vault import Backups
+from p2pledger.custodian.checks import member as member_checks
+from p2pledger.custodian.checks import records as record_checks
+from p2pledger.custodian.checks.copies import check_last_backup
 from p2pledger.custodian.daemon import own_store
 from p2pledger.demo.gateway import served
 from p2pledger.demo.ports import reserve_any
+from p2pledger.home.home import Home
 from p2pledger.hospital.service_checks import service_checks
-from p2pledger.http.server import serve_at
-from p2pledger.http.service import port_config
-from p2pledger.node.home.home import Home
+from p2pledger.service.http.server import serve_at
+from p2pledger.service.http.service import port_config
 from tests.unit.hospital.test_setup import City
 
 

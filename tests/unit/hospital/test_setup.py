@@ -7,10 +7,10 @@ from click.testing import CliRunner
 
 from p2pledger.cli.main import root
 from p2pledger.gateway.config import load_config
+from p2pledger.home.home import Home
 from p2pledger.hospital import derived
 from p2pledger.hospital.folders import read_portal_options
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
 
 pytestmark = pytest.mark.slow

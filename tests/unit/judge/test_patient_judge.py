@@ -7,10 +7,10 @@ from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.evaluator import Decision
 from p2pledger.health.consent.record_versions import explained
 from p2pledger.health.consent.rule import ConsentRule
-from p2pledger.judge.chain_judge import AskedChain
-from p2pledger.judge.patient_judge import PatientJudge, hospital_rule
-from p2pledger.judge.readers import Applicant
 from p2pledger.primitives.errors import Code
+from p2pledger.records.judge.chain_judge import AskedChain
+from p2pledger.records.judge.patient_judge import PatientJudge, hospital_rule
+from p2pledger.records.judge.readers import Applicant
 from tests.unit.execution.ledger import hash32
 from tests.unit.health.consent_examples import (
     HIM,

@@ -12,26 +12,26 @@ from structlog.testing import capture_logs
 
 from p2pledger.client.links import Links
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.custodian.checkup import Checkup
+from p2pledger.custodian.checks.checkup import Checkup
+from p2pledger.custodian.checks.state_copies import CopyCheck
 from p2pledger.custodian.emergency.last_known import LastKnownState
 from p2pledger.custodian.service.database import Tables, custodian_of
-from p2pledger.custodian.state_copy_checks import CopyCheck
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health import deciding_rows, state_keys
 from p2pledger.health.consent.restrictions import Restrict
 from p2pledger.health.deciding_rows import MemberRows
 from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.identity.directory import IdentitySuspend
-from p2pledger.health_wire.copy_api import FeedPlace, FollowRows, RowChanges
-from p2pledger.judge.copy_file import CopiedState, CopyFile, CopyProgress
-from p2pledger.judge.node_feeds import UPGRADE_S, agreed
-from p2pledger.judge.sampling import differing_rows
-from p2pledger.judge.state_copy import AGE_MS_MAX, FOLDER, PASS_MS, REOPEN_S, StateCopy, copy_keys, issue_pass
+from p2pledger.health.wire.copy_api import FeedPlace, FollowRows, RowChanges
 from p2pledger.node.client_port import row_feed
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, Rejected, StoreError
-from p2pledger.vault.judge_wire import CopyStatus
+from p2pledger.records.judge.copy_file import CopiedState, CopyFile, CopyProgress
+from p2pledger.records.judge.node_feeds import UPGRADE_S, agreed
+from p2pledger.records.judge.sampling import differing_rows
+from p2pledger.records.judge.state_copy import AGE_MS_MAX, FOLDER, PASS_MS, REOPEN_S, StateCopy, copy_keys, issue_pass
+from p2pledger.records.wire.judge_wire import CopyStatus
 from p2pledger.wallet.consents import grant_consent
 from p2pledger.wallet.keyring import Wallet
 from tests.privacy.harness import machine

@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from p2pledger.medicines.epcis.documents import CONTEXT
+from p2pledger.applications.medicines.epcis.documents import CONTEXT
 
 PALLET, CASE = "urn:epc:id:sscc:0614141.0000000001", "urn:epc:id:sscc:0614141.1234567890"
 PACKAGES = ["urn:epc:id:sgtin:9504000.005400.S-1", "https://id.gs1.org/01/09504000054007/21/S-2"]

@@ -8,16 +8,16 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from p2pledger.applications.medicines import client, trading
+from p2pledger.applications.medicines.client import PackageNames, Trader, check, commission, is_with_us, new_trade_key
+from p2pledger.applications.medicines.epcis.gs1 import Gs1Code, read_code
+from p2pledger.applications.medicines.serial_lists import read_serials
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.health.identity import directory
 from p2pledger.health.medicines.contracts import PackReceive, PackShip, ProductRegister, UnitsCommission
 from p2pledger.health.medicines.stock import ShortHandle, pack_of
 from p2pledger.health.medicines.trade_keys import PERIOD_MS
-from p2pledger.medicines import client, trading
-from p2pledger.medicines.client import PackageNames, Trader, check, commission, is_with_us, new_trade_key
-from p2pledger.medicines.epcis.gs1 import Gs1Code, read_code
-from p2pledger.medicines.serial_lists import read_serials
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from p2pledger.medicines.epcis import documents
-from p2pledger.medicines.epcis.documents import CONTEXT, read_document, write_document
-from p2pledger.medicines.epcis.events import AggregationEvent, ObjectEvent
+from p2pledger.applications.medicines.epcis import documents
+from p2pledger.applications.medicines.epcis.documents import CONTEXT, read_document, write_document
+from p2pledger.applications.medicines.epcis.events import AggregationEvent, ObjectEvent
 from p2pledger.primitives.errors import InvalidInput
 from tests.unit.medicines.samples import ALL, CASE, COMPANY, MADE, PACKAGES, PACKED, SENT, document, event
 

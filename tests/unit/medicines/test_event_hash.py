@@ -2,8 +2,8 @@
 
 import pytest
 
-from p2pledger.medicines.epcis.documents import read_document
-from p2pledger.medicines.epcis.event_hash import event_id, pre_hash, with_ids
+from p2pledger.applications.medicines.epcis.documents import read_document
+from p2pledger.applications.medicines.epcis.event_hash import event_id, pre_hash, with_ids
 from tests.unit.medicines.samples import COOLED, FITTED, MADE, MIXED, ORDERED, PACKED, SENT, document
 
 

@@ -11,9 +11,15 @@ from typing import Any
 
 import pytest
 
-from p2pledger.medicines.epcis.documents import CONTEXT, fields_of, read_document, read_stored, write_stored
-from p2pledger.medicines.epcis.event_hash import event_id
-from p2pledger.medicines.epcis.xml import parse_json_or_xml, read_json_or_xml, write_xml
+from p2pledger.applications.medicines.epcis.documents import (
+    CONTEXT,
+    fields_of,
+    read_document,
+    read_stored,
+    write_stored,
+)
+from p2pledger.applications.medicines.epcis.event_hash import event_id
+from p2pledger.applications.medicines.epcis.xml import parse_json_or_xml, read_json_or_xml, write_xml
 from p2pledger.primitives.errors import InvalidInput
 from tests.unit.medicines.samples import ALL, COMPANY, MADE, document
 

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from p2pledger.medicines.epcis.gs1 import TEXT_MAX, Gs1Code, read_code
+from p2pledger.applications.medicines.epcis.gs1 import TEXT_MAX, Gs1Code, read_code
 from p2pledger.primitives.errors import InvalidInput
 
 NEW_YEAR_MS = int(datetime(2027, 1, 1, tzinfo=UTC).timestamp() * 1000)

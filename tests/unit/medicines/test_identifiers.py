@@ -2,8 +2,8 @@
 
 import pytest
 
-from p2pledger.medicines.epcis.gs1 import Gs1Code
-from p2pledger.medicines.epcis.identifiers import canonical, place, thing
+from p2pledger.applications.medicines.epcis.gs1 import Gs1Code
+from p2pledger.applications.medicines.epcis.identifiers import canonical, place, thing
 from p2pledger.primitives.errors import InvalidInput
 
 LINK = "https://id.gs1.org"

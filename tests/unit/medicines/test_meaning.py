@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
+from p2pledger.applications.medicines.epcis.documents import event_of
+from p2pledger.applications.medicines.epcis.vocabulary import DISPOSITIONS, STEPS
+from p2pledger.applications.medicines.meaning import EventMeaning, meaning_of
 from p2pledger.health.medicines.stock import UnitStatus
-from p2pledger.medicines.epcis.documents import event_of
-from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, STEPS
-from p2pledger.medicines.meaning import EventMeaning, meaning_of
 from p2pledger.primitives.errors import InvalidInput
 from tests.unit.medicines.samples import CASE, PACKAGES, event
 

@@ -4,7 +4,7 @@ import pytest
 
 from p2pledger.health.medicines import stock
 from p2pledger.health.medicines.contracts import PackPut, UnitsEnd
-from p2pledger.health_wire.medicine_api import GetPackContents, PackContentsReply
+from p2pledger.health.wire.medicine_api import GetPackContents, PackContentsReply
 from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.execution.ledger import key

@@ -2,8 +2,8 @@
 
 import pytest
 
-from p2pledger.medicines.epcis.documents import fields_of, read_document
-from p2pledger.medicines.epcis.query import read_query
+from p2pledger.applications.medicines.epcis.documents import fields_of, read_document
+from p2pledger.applications.medicines.epcis.query import read_query
 from p2pledger.primitives.errors import InvalidInput
 from tests.unit.medicines.samples import ALL, CASE, COOLED, FITTED, MADE, MIXED, ORDERED, PACKED, SENT, document
 

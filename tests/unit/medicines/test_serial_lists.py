@@ -2,9 +2,9 @@
 
 import pytest
 
-from p2pledger.medicines.capture import read_partners
-from p2pledger.medicines.epcis.gs1 import read_code
-from p2pledger.medicines.serial_lists import read_serials
+from p2pledger.applications.medicines.capture import read_partners
+from p2pledger.applications.medicines.epcis.gs1 import read_code
+from p2pledger.applications.medicines.serial_lists import read_serials
 from p2pledger.primitives.errors import InvalidInput
 
 LOT = read_code("(01)09504000054007(17)401231(10)L1")

@@ -2,10 +2,10 @@
 
 import pytest
 
-from p2pledger.medicines.epcis.documents import read_document
-from p2pledger.medicines.epcis.event_hash import event_id
-from p2pledger.medicines.epcis.events import Event
-from p2pledger.medicines.epcis.xml import read_xml, write_xml
+from p2pledger.applications.medicines.epcis.documents import read_document
+from p2pledger.applications.medicines.epcis.event_hash import event_id
+from p2pledger.applications.medicines.epcis.events import Event
+from p2pledger.applications.medicines.epcis.xml import read_xml, write_xml
 from p2pledger.primitives.errors import InvalidInput
 from tests.unit.medicines.samples import COOLED, FITTED, MADE, MIXED, ORDERED, PACKED, SENT, document
 

@@ -25,7 +25,7 @@ from p2pledger.engine.events import (
 )
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import LedgerStore
-from p2pledger.health_wire import api
+from p2pledger.health.wire import api
 from p2pledger.network.clients import Session
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.client_port.server import Server
@@ -34,13 +34,13 @@ from p2pledger.node.driver import Answered, ConsensusSigner
 from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.node.monitoring.peer_reports import OwnReport, PeerReports
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce, ValidatorId
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS, found
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 CONSORTIUM = found(1, Parameters(heartbeat_ms=0))
 ACCOUNT = CONSORTIUM.accounts[0]

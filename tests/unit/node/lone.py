@@ -28,17 +28,17 @@ from p2pledger.engine.events import (
     WriteLines,
 )
 from p2pledger.execution.contract import Rulebook
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.home.home import Home
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.driver import ConsensusSigner
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
 from p2pledger.node.maintenance.archiver import ArchiveStep, archive_at_once
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height, Millis, Nonce
-from p2pledger.rules import KNOWN
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.wallet.keyring import Wallet
 
 START_MS = 1_700_000_000_000

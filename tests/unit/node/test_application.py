@@ -14,10 +14,10 @@ from p2pledger.chain.genesis import (
     parse_genesis,
     sign_genesis,
 )
+from p2pledger.home.home import Home
 from p2pledger.node.application import load_application, name_of, rules_of
 from p2pledger.node.chain_recovery.closing_statement import close
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.sim.consortium import found

@@ -2,7 +2,7 @@
 
 from p2pledger.health import state_keys, watched_keys
 from p2pledger.health.consent.proxies import ProxyRevoke
-from p2pledger.health_wire.patient_api import Appointment, GetAppointments
+from p2pledger.health.wire.patient_api import Appointment, GetAppointments
 from p2pledger.node.client_port import appointments as handler
 from p2pledger.primitives.errors import Code
 from tests.unit.execution.ledger import id16

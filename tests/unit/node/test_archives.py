@@ -13,16 +13,16 @@ from msgspec.structs import replace
 from p2pledger.engine.archive import ArchivePart
 from p2pledger.engine.messages import PastReply
 from p2pledger.engine.retention import Retention
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.home.home import Home
 from p2pledger.node.client_port.archived_blocks import ArchivedBlocks
-from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance import snapshot
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.node.maintenance.resync import stopped
+from p2pledger.node.storage.archives import archives_in
 from p2pledger.primitives.codec import Shape
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Height, Nonce
-from p2pledger.rules import KNOWN
-from p2pledger.storage.archives import archives_in
 from tests.unit.cli.town import run
 from tests.unit.node.lone import Lone, home_of_one, lone_node
 from tests.unit.node.pruned import PEOPLE, home_that_lived

@@ -15,11 +15,11 @@ from p2pledger.health import state_keys, watched_keys
 from p2pledger.health.identity.credentials import Group
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.health.records.erasure import EraseRequest
-from p2pledger.health_wire.bulk_read_api import AffairsQuery, GetAffairs, GetDuties, GetValues, ValuesReply
+from p2pledger.health.wire.bulk_read_api import AffairsQuery, GetAffairs, GetDuties, GetValues, ValuesReply
+from p2pledger.home.home import Home
 from p2pledger.network.clients import Session
 from p2pledger.node.client_port.bulk_reads import REST
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected

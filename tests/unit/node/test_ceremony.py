@@ -5,6 +5,8 @@ import json
 import pytest
 
 from p2pledger.chain.genesis import Parameters
+from p2pledger.home.home import Home
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import (
     assemble_genesis,
     card_from_json,
@@ -19,7 +21,6 @@ from p2pledger.node.genesis.ceremony import (
     signature_from_json,
     signature_to_json,
 )
-from p2pledger.node.home.home import Home, Layout
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 

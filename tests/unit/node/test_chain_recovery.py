@@ -9,26 +9,26 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger import rules as all_rules
 from p2pledger.chain import genesis as geneses
 from p2pledger.chain.continuation import SignedNextGenesis
 from p2pledger.chain.genesis import combine, encode
 from p2pledger.consensus.chain_recovery import rival_tip, voters_of
 from p2pledger.engine.events import Answer, Submitted
 from p2pledger.execution import keys
+from p2pledger.health import protocol_versions as all_rules
 from p2pledger.health.identity import directory
+from p2pledger.home.files import create_private
+from p2pledger.home.home import Home
 from p2pledger.node.chain_recovery import new_chain
 from p2pledger.node.chain_recovery.closing_statement import ClosingStatementFile, close
 from p2pledger.node.genesis.ceremony import card_from_json
-from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance import snapshot
 from p2pledger.node.maintenance.resync import stopped
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.files import create_private
-from p2pledger.storage.sign_floor import SignFloor
 from tests.unit.node.lone import START_MS, home_of_one, lone_node
 
 pytestmark = pytest.mark.slow

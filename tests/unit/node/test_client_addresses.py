@@ -2,8 +2,8 @@
 
 import pytest
 
+from p2pledger.home.config import ClientSection, Config
 from p2pledger.node.client_addresses import own_address, reachable_at
-from p2pledger.node.config import ClientSection, Config
 
 
 @pytest.mark.parametrize(

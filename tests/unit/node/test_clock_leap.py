@@ -8,9 +8,9 @@ from p2pledger.client.ledger import Receipt, open_ledger
 from p2pledger.client.links import Node
 from p2pledger.engine.events import Now
 from p2pledger.health.identity.credentials import CredentialIssue
+from p2pledger.home.home import Home
 from p2pledger.node.environment import NodeEnvironment, machine_time
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import opened_stores
 from p2pledger.node.node import MemberNode
 from p2pledger.wallet.keyring import Wallet

@@ -8,14 +8,14 @@ from msgspec.structs import replace
 
 from p2pledger.chain.closing_statement import check_closing
 from p2pledger.engine.ports import PutJournal
+from p2pledger.home.home import Home
 from p2pledger.node.chain_recovery.closing_statement import close, closing_from_json, closing_to_json
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import check_stores, opened_stores
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.ids import ChainId, View
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
 from tests.interfaces.chains import commit, prepare, standing, view_change, vote
 from tests.unit.node.lone import home_of_one, lone_node
 

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from p2pledger.chain.genesis import Parameters
-from p2pledger.node.config import _SECTIONS, Address, load_config
+from p2pledger.home.config import _SECTIONS, Address, load_config
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import ConfigError
 
@@ -134,6 +134,6 @@ def test_one_processor_is_left_to_the_node():
 
 
 def load_config_threads(threads, processors):
-    from p2pledger.node.config import Config, VerifySection
+    from p2pledger.home.config import Config, VerifySection
 
     return Config(verify=VerifySection(threads=threads)).verify_threads(processors)

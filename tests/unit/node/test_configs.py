@@ -9,11 +9,12 @@ import msgspec
 import pytest
 
 from p2pledger.custodian.daemon import VaultMetrics
+from p2pledger.home.config import Config, load_config
+from p2pledger.home.home import Home
+from p2pledger.home.layout import Layout
 from p2pledger.hospital.findings import FindingsMetric
 from p2pledger.network.port import ClientCounters
-from p2pledger.node.config import Config, load_config
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
-from p2pledger.node.home.home import Home, Layout
 from p2pledger.node.monitoring.metrics import make_metrics
 from tests.alerts import FAULTS
 

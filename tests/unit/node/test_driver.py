@@ -27,6 +27,8 @@ from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.keys.share_release import is_current
 from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.node.monitoring.metrics import make_metrics
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import Code
@@ -34,8 +36,6 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, Millis, NodeId, N
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import Consortium, found
 from p2pledger.state.view import StateView
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
-from p2pledger.storage.sign_floor import SignFloor
 from tests.alerts import shows
 
 

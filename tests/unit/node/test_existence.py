@@ -3,9 +3,9 @@
 import pytest
 
 from p2pledger.health import state_keys
-from p2pledger.health_wire import api
-from p2pledger.health_wire.dry_run_api import CheckPolicies
-from p2pledger.health_wire.patient_api import GetMergedConsents
+from p2pledger.health.wire import api
+from p2pledger.health.wire.dry_run_api import CheckPolicies
+from p2pledger.health.wire.patient_api import GetMergedConsents
 from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected

@@ -16,8 +16,8 @@ from p2pledger.health.key_release.release_receipts import Released, ReleaseRecei
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.keys.threshold_key import ThresholdKeyTask
 from p2pledger.node.monitoring.metrics import make_metrics
+from p2pledger.node.storage.share_files import ShareFiles
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.storage.share_files import ShareFiles
 from p2pledger.wallet.consents import request_access
 from tests.unit.client.chain import Chain
 from tests.unit.client.test_threshold_keys import Proven

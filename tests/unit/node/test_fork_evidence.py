@@ -23,7 +23,7 @@ from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.events import FromPeer, LinkUp
 from p2pledger.engine.forks import check_certificate_for_fork, check_range_for_fork
 from p2pledger.engine.messages import Certified, RangeReply
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.maintenance.resync import halt_mark
 from p2pledger.node.monitoring.offline_diagnosis import diagnose_offline
 from p2pledger.node.node import opened

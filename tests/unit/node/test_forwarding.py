@@ -5,7 +5,7 @@ from typing import Any, cast
 
 from p2pledger.engine.events import Now
 from p2pledger.engine.messages import ForwardAnswer, ForwardRefusal, ForwardRequest, parse_message
-from p2pledger.health_wire.api import Accepted, Submit
+from p2pledger.health.wire.api import Accepted, Submit
 from p2pledger.network.clients import Decided
 from p2pledger.node.client_port.forwarding import ANSWER_MS, LINKING_MS, UNDER_WAY_MAX, Forwarding
 from p2pledger.primitives import limits

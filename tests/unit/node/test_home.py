@@ -7,11 +7,12 @@ import shutil
 import pytest
 
 from p2pledger.chain.genesis import Parameters
+from p2pledger.home.home import Home, home_path, load_seed
+from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.layout import KEY_NAMES, Layout
 from p2pledger.node.genesis.ceremony import create_consortium, default_members, init_member
-from p2pledger.node.home.home import KEY_NAMES, Home, Layout, home_path, load_seed
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput
-from p2pledger.storage.home_lock import exclusive_lock
 
 
 def consortium(folder, n=4):

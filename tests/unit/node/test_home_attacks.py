@@ -9,6 +9,10 @@ from msgspec.structs import replace
 
 from p2pledger.chain import genesis as founding
 from p2pledger.chain.genesis import sign_card
+from p2pledger.home import files, home
+from p2pledger.home.home import Home, load_node_keys, load_organisation_keys, load_seed
+from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import (
     MemberSignature,
     assemble_genesis,
@@ -19,12 +23,8 @@ from p2pledger.node.genesis.ceremony import (
     install_genesis,
     sign_as_member,
 )
-from p2pledger.node.home import home
-from p2pledger.node.home.home import Home, Layout, load_node_keys, load_organisation_keys, load_seed
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput
-from p2pledger.storage import files
-from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.wallet.keyfiles import create_key, read_key
 from tests.unit.node.test_ceremony import genesis_of
 from tests.unit.node.test_home import consortium

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.home.home import Home
 from p2pledger.node.home.backup import CopyRateLimiter, copy_home, prove_copy
-from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import check_stores
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
-from p2pledger.storage.sign_floor import SignFloor
 from tests.unit.node.lone import home_of_one, lone_node
 
 pytestmark = pytest.mark.slow

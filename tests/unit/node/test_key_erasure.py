@@ -9,10 +9,10 @@ import trio
 
 from p2pledger.execution import keys
 from p2pledger.execution.epoch_configs import ValidatorTenure
+from p2pledger.home.founding_files import card_from_json
+from p2pledger.home.home import Home
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
-from p2pledger.node.genesis.files import card_from_json
-from p2pledger.node.home.home import Home
 from p2pledger.node.keys import key_erasure
 from p2pledger.node.keys.key_erasure import erase_ended_key, renew_consensus_key
 from p2pledger.primitives.codec import encode

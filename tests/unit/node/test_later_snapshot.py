@@ -16,16 +16,16 @@ from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate, ballot_statement
 from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite
-from p2pledger.node.home.home import Home
+from p2pledger.home.home import Home
 from p2pledger.node.maintenance import snapshot
 from p2pledger.node.maintenance.resync import stopped
 from p2pledger.node.maintenance.snapshot import Head, KeptBlock, LastBlock, Part
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ProofError, Unavailable
 from p2pledger.primitives.ids import Epoch, Height, Millis, Nonce, ValidatorId, View
 from p2pledger.sim.application import Adopt, Put, RegisterApplication
-from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.unit.execution.ledger import key
 from tests.unit.node.lone import Lone, home_of_one, lone_node
 

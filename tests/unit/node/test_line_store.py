@@ -14,23 +14,23 @@ from p2pledger.client.verify import check_line, check_log_reply
 from p2pledger.engine.lines.packing import PACK_AFTER_MS
 from p2pledger.engine.lines.store import PACK, SHARED
 from p2pledger.health import state_keys
-from p2pledger.health_wire import api
-from p2pledger.health_wire.bulk_read_api import GetValues
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.health.wire import api
+from p2pledger.health.wire.bulk_read_api import GetValues
+from p2pledger.home.home import Home
 from p2pledger.network.clients import Session
 from p2pledger.node.chain_recovery import new_chain, state_handover
 from p2pledger.node.chain_recovery.closing_statement import close
 from p2pledger.node.home.backup import copy_home
-from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance import resync, snapshot
 from p2pledger.node.maintenance.compaction import compact_stores
 from p2pledger.node.maintenance.line_files import LogLines
 from p2pledger.node.maintenance.part_files import write_part
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.rules import KNOWN
-from p2pledger.storage.sign_floor import SignFloor
 from tests.unit.node.counter import server_of
 from tests.unit.node.lone import START_MS, Lone, home_of_one, lone_node
 from tests.unit.node.test_server import ask, copy_of, log_page, patient_of, registration

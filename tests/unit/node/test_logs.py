@@ -7,9 +7,9 @@ from contextlib import suppress
 import pytest
 import structlog
 
-from p2pledger.node.monitoring import logs
-from p2pledger.node.monitoring.logs import REDACTED, RepeatLimiter, configure_logs, redact
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.service import logs
+from p2pledger.service.logs import REDACTED, RepeatLimiter, configure_logs, redact
 
 PERSONAL = ["Fidel Bins", "1971-03-02", "999-12-3456", "fidel@example.org", "peanut allergy"]
 

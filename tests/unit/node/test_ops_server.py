@@ -7,9 +7,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from p2pledger.node.config import Address, Config, OpsSection
+from p2pledger.home.config import Address, Config, OpsSection
 from p2pledger.node.monitoring.metrics import make_metrics
-from p2pledger.node.monitoring.ops_server import (
+from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.ops_server import (
     STALE_S,
     THREADS_MAX,
     HealthBoard,
@@ -18,7 +19,6 @@ from p2pledger.node.monitoring.ops_server import (
     answer,
     while_restarting,
 )
-from p2pledger.primitives.errors import ConfigError
 
 LOOPBACK = Address("127.0.0.1", 0)
 

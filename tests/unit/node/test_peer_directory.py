@@ -17,6 +17,8 @@ from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.execution import keys
 from p2pledger.execution.addresses import Publication
+from p2pledger.home.address_book import update_address_book
+from p2pledger.home.home import Home
 from p2pledger.network.peers import Peer
 from p2pledger.node.genesis.ceremony import (
     create_consortium,
@@ -25,13 +27,11 @@ from p2pledger.node.genesis.ceremony import (
     init_member,
     install_genesis,
 )
-from p2pledger.node.home.home import Home
 from p2pledger.node.peer_directory import PeerDirectory, validator_peers
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Bytes16, Height, NodeId
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
-from p2pledger.storage.address_book import update_address_book
 from tests.unit.chain.test_address_book import add_epoch
 
 

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from p2pledger.engine.events import HandOver
 from p2pledger.engine.messages import ConditionAnswer, ConditionRequest
+from p2pledger.home.home import Home
 from p2pledger.network.status_api import GetMember, MemberReply, Report
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
-from p2pledger.node.home.home import Home
 from p2pledger.node.node import MemberNode, opened
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.ids import NodeId

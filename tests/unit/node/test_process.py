@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.node.process import CONNECTIONS_MIN, OWN_FILES, LossyLog
+from p2pledger.service.process import CONNECTIONS_MIN, OWN_FILES, LossyLog
 
 
 def drained(reading: int) -> bytes:
@@ -57,7 +57,7 @@ def test_a_log_that_cannot_be_written_is_no_error(broken: str) -> None:
 def seats(wanted: int, others: int, open_files_max: int) -> subprocess.CompletedProcess[str]:
     """What a process with this limit says; a process of its own, because a limit is never raised again."""
     code = (
-        "import resource; from p2pledger.node.process import connections_that_fit as fit; "
+        "import resource; from p2pledger.service.process import connections_that_fit as fit; "
         f"resource.setrlimit(resource.RLIMIT_NOFILE, (32, {open_files_max})); "
         f"print(fit({wanted}, {others}), resource.getrlimit(resource.RLIMIT_NOFILE)[0])"
     )

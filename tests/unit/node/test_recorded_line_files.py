@@ -14,9 +14,9 @@ from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.lines.export import VerifiedLines
 from p2pledger.health.access.log import decode_line
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.node.chain_recovery import state_handover
 from p2pledger.node.maintenance import snapshot
-from p2pledger.rules import KNOWN
 
 
 @pytest.fixture

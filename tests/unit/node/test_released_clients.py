@@ -20,11 +20,12 @@ from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.health.key_release import release_log
 from p2pledger.health.registry import decode_event
-from p2pledger.health_wire import api
-from p2pledger.health_wire.api import NODE
-from p2pledger.health_wire.bulk_read_api import GetAffairs
-from p2pledger.health_wire.feed_api import Cursor, Subscribe
-from p2pledger.health_wire.patient_api import GetMergedConsents
+from p2pledger.health.wire import api
+from p2pledger.health.wire.api import NODE
+from p2pledger.health.wire.bulk_read_api import GetAffairs
+from p2pledger.health.wire.feed_api import Cursor, Subscribe
+from p2pledger.health.wire.patient_api import GetMergedConsents
+from p2pledger.home.home import Home
 from p2pledger.network import connection
 from p2pledger.network.client_version import ClientProgram
 from p2pledger.network.clients import ClientServer, Session
@@ -32,7 +33,6 @@ from p2pledger.network.epoch_api import GetPassages
 from p2pledger.network.fork import PROBE, Fork
 from p2pledger.node.client_port.released_clients import CHART_S
 from p2pledger.node.client_port.server import Server
-from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Code, Rejected
 from tests.releases import scenario
 from tests.releases.chain import DAY_MS, Chain

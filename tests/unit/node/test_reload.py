@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
+from p2pledger.home.home import Home
 from p2pledger.network.clients import Session
 from p2pledger.network.settings_api import Reload, ReloadReply
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
-from p2pledger.node.home.home import Home
-from p2pledger.node.monitoring import logs
 from p2pledger.node.node import MemberNode, opened
 from p2pledger.primitives.errors import ConfigError, Rejected
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.service import logs
 
 pytestmark = pytest.mark.slow
 

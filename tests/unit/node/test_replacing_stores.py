@@ -14,9 +14,9 @@ from p2pledger.node.home.ledger import open_ledger
 from p2pledger.node.maintenance.archives import verify_archive
 from p2pledger.node.monitoring.offline_diagnosis import diagnose_offline
 from p2pledger.node.node import opened
+from p2pledger.node.storage.archives import archives_in
+from p2pledger.node.storage.pages import damaged_tables, salvaged_rows
 from p2pledger.primitives.errors import Divergence, UnusableStore
-from p2pledger.storage.archives import archives_in
-from p2pledger.storage.pages import damaged_tables, salvaged_rows
 from tests.unit.cli.town import run, said
 from tests.unit.node.lone import lone_node
 from tests.unit.node.test_line_store import LATER_MS, LINES, damage, lived, proven_lines

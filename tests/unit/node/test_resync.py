@@ -19,17 +19,17 @@ from p2pledger.engine.executor import RootMismatch
 from p2pledger.engine.ports import LiftHalt, PutJournal
 from p2pledger.execution import keys
 from p2pledger.execution.contract import Call, Outcome, Rulebook
-from p2pledger.node.home.home import Home
+from p2pledger.health.protocol_versions import KNOWN, four
+from p2pledger.home.home import Home
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.node.maintenance.resync import VerifiedState, halt_mark, stopped
 from p2pledger.node.node import opened
+from p2pledger.node.storage.environment import decoded, sealed_record, unseal
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import KNOWN, four
 from p2pledger.state.view import StateView
-from p2pledger.storage.environment import decoded, sealed_record, unseal
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.state_store import LmdbStateStore
 from tests.unit.cli.town import run
 from tests.unit.node.lone import home_of_one, lone_node
 
@@ -306,7 +306,7 @@ def test_the_command_explains_asks_and_shows_what_it_did(home: Home) -> None:
 
 def test_the_command_says_what_to_do_where_the_chain_disagrees(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     """Status 1, the height, and both roots."""
-    monkeypatch.setattr("p2pledger.rules.KNOWN", WRONG)
+    monkeypatch.setattr("p2pledger.health.protocol_versions.KNOWN", WRONG)
     done = typed(home, "--yes", expect=1)
     assert "disagrees with this program about height 1: the effects root in header" in done.stderr
     assert "stays halted" in done.stderr

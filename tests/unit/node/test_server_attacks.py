@@ -9,17 +9,17 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
 from p2pledger.engine.ports import StateFlush
 from p2pledger.health import state_keys
-from p2pledger.health_wire import api
-from p2pledger.health_wire.feed_api import Cursor, Subscribe
+from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.health.wire import api
+from p2pledger.health.wire.feed_api import Cursor, Subscribe
 from p2pledger.network.clients import Session
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.server import Server
+from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
-from p2pledger.rules import KNOWN
 from p2pledger.state import tree
-from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.attack import Without
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.world import BERG, DOCTOR, PATIENT, PID, World

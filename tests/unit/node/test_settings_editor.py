@@ -6,7 +6,7 @@ from itertools import permutations
 import pytest
 import tomlkit
 
-from p2pledger.node.settings_editor import store_setting, with_setting
+from p2pledger.home.settings_editor import store_setting, with_setting
 from p2pledger.primitives.errors import ConfigError
 
 PATH = ["vault", "gateways", "new"]

@@ -19,10 +19,14 @@ from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.key_release.deposits import DepositTable, newest_table
 from p2pledger.health.key_release.policy import ReleaseEntry, ReleaseRequest
 from p2pledger.health.key_release.probe import probe_access, probe_label
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.long_term import LongTerm, LongTermHolder
+from p2pledger.health.threshold.one_time import OneTimeHolder
 from p2pledger.health.threshold_key.contracts import ActiveKey, newest_key
-from p2pledger.health_wire import api
-from p2pledger.health_wire.dry_run_api import Foresee, JudgeAccess
-from p2pledger.health_wire.share_api import CountShares, ProbeShare
+from p2pledger.health.wire import api
+from p2pledger.health.wire.dry_run_api import Foresee, JudgeAccess
+from p2pledger.health.wire.share_api import CountShares, ProbeShare
 from p2pledger.network.clients import Session
 from p2pledger.node.keys import share_release
 from p2pledger.node.keys.share_release import NEW_EPOCH_WAIT_MS, ShareReleaseHandler, is_current
@@ -31,10 +35,6 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Epoch, Height, NodeId, ValidatorId, View
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.long_term import LongTerm, LongTermHolder
-from p2pledger.threshold.one_time import OneTimeHolder
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.ceremonies import hold
 from tests.unit.health.charts import READER, Chart

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from p2pledger.chain.transaction import assemble, parse
-from p2pledger.health_wire import api
+from p2pledger.health.wire import api
 from p2pledger.node.client_port import submissions
 from p2pledger.node.client_port.server import Server
 from p2pledger.node.client_port.submissions import BULK_OF_STRANGER_MAX, SUBMISSIONS_MAX

@@ -6,7 +6,7 @@ from bench.simulation.overload import Overload, OverloadedChain
 from p2pledger.chain.transaction import parse
 from p2pledger.demo.population import PlannedTransaction
 from p2pledger.engine.priority import Priority
-from p2pledger.health_wire import api
+from p2pledger.health.wire import api
 from p2pledger.node.client_port.submissions import SUBMISSIONS_MAX
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code

@@ -9,12 +9,12 @@ import pytest
 from p2pledger.chain import batch as batches
 from p2pledger.execution.governance import CastVote
 from p2pledger.health.key_release.release_receipts import Released, ReleaseReceipt
+from p2pledger.health.protocol_versions import two
 from p2pledger.node.monitoring.usage import Usage, check_statement, counted, month_of, statement
+from p2pledger.node.storage.block_reader import reading_blocks
+from p2pledger.node.storage.block_tables import height_key
+from p2pledger.node.storage.ledger import BLOCKS, LmdbLedgerStore
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.rules import two
-from p2pledger.storage.block_reader import reading_blocks
-from p2pledger.storage.block_tables import height_key
-from p2pledger.storage.ledger import BLOCKS, LmdbLedgerStore
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, append, body, header
 from tests.unit.execution.ledger import Ledger as World
 from tests.unit.execution.ledger import founding_of, id16, key

@@ -11,9 +11,9 @@ from trio.testing import wait_all_tasks_blocked
 
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.engine.signature_checks import SignatureChecker
+from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.node.verifier import CHUNK, CHUNK_SIGNATURES, Submission, Verifier
 from p2pledger.primitives.errors import Rejected
-from p2pledger.rules import KNOWN
 from tests.unit.node.lone import home_of_one, lone_node
 
 

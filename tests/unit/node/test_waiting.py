@@ -4,7 +4,7 @@ import trio
 import trio.testing
 
 from p2pledger.engine.events import BlockExecuted, Now
-from p2pledger.health_wire import api
+from p2pledger.health.wire import api
 from p2pledger.node.client_port.receipts import LULL_S
 from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.errors import Code, Rejected

@@ -14,7 +14,7 @@ from typing import Any
 
 from aiosmtpd.smtp import SMTP, AuthResult
 
-from p2pledger.node.config import Address
+from p2pledger.home.config import Address
 from tests.unit.gateway.test_http_server import own_certificate
 
 LOGIN = ("pages", "open sesame")

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 
 from p2pledger.client.drafts import Draft
 from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.home.store_settings import Location
 from p2pledger.portal.staff import confirmations
 from p2pledger.portal.staff.confirmation_rows import WantedAccess
 from p2pledger.portal.staff.confirmations import PER_READER_MAX, Confirmations, require_patient
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.crypto import Domain, signed_bytes
 from p2pledger.primitives.errors import InvalidInput, Rejected, Unavailable
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
 from tests.unit.execution.ledger import id16, key
 from tests.unit.portal.test_staff_server import consoles_in
 from tests.unit.store.probes import raw_bytes

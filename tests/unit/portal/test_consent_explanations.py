@@ -4,17 +4,17 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.custodian.patients.desk import PatientDesk
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.patient_desk import PatientDesk
 from p2pledger.health import state_keys, watched_keys
 from p2pledger.health.consent.restrictions import NamedReader, PermissionGrant, Restrict
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.essentials import essentials_id, essentials_with
+from p2pledger.records.objects.objects import MemoryStore
 from p2pledger.records.vault import Vault
-from p2pledger.vault.custodian_wire import KeepCard
-from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameRecords, NameVisits, PreviewEffects
-from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.service import Caller
+from p2pledger.records.wire.custodian_wire import KeepCard
+from p2pledger.records.wire.effects_wire import DescribeEffects, NameEssentials, NameRecords, NameVisits, PreviewEffects
+from p2pledger.records.wire.service import Caller
 from p2pledger.wallet.consents import Scope, grant_consent, revoke_consent
 from p2pledger.wallet.enrolment import objection
 from tests.unit.execution.ledger import hash32, id16

@@ -12,17 +12,16 @@ from msgspec.structs import replace
 
 from p2pledger.cli.access_log import emergency
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.people.gateway_addresses import gateway_bases, note_gateway
+from p2pledger.custodian.emergency.summaries import Summaries
+from p2pledger.custodian.naming.gateway_addresses import gateway_bases, note_gateway
+from p2pledger.custodian.patients.link_lookups import FoundLinks, LinkLookups
+from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.patients.reviews import Review, ReviewRows
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.emergency_summaries import Summaries
-from p2pledger.custodian.service.link_lookups import FoundLinks, LinkLookups
-from p2pledger.custodian.service.patient_merges import MergeRows
-from p2pledger.custodian.service.patient_reviews import Review, ReviewRows
 from p2pledger.health.consent.contracts import sign_pop
-from p2pledger.health_wire.api import Hello
+from p2pledger.health.wire.api import Hello
+from p2pledger.home.home import Home
 from p2pledger.hospital.merge_links import check_merge_links, follow_links
-from p2pledger.http.portal_wire import LINKS_TARGET
-from p2pledger.node.home.home import Home
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.browser_signing import BrowserSigner
@@ -32,9 +31,10 @@ from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.vault_client import open_vault_session
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from p2pledger.store.sql.sqlite import SqliteConnection
-from p2pledger.vault.discovery_wire import ReadEmergencyNote
-from p2pledger.vault.summary_wire import RecordWindow
+from p2pledger.records.wire.discovery_wire import ReadEmergencyNote
+from p2pledger.records.wire.summary_wire import RecordWindow
+from p2pledger.service.database.sql.sqlite import SqliteConnection
+from p2pledger.service.http.portal_wire import LINKS_TARGET
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.test_emergency_summary import summary
 from tests.unit.gateway.test_staff_readers import break_glass as read_in_emergency

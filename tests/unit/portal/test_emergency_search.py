@@ -13,9 +13,9 @@ import pytest
 import trio
 from starlette.applications import Starlette
 
+from p2pledger.custodian.patients.details import TABLE, Demographics, DetailRows
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.custodian.service.patient_details import TABLE, Demographics, DetailRows
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.network.authentication import hello_statement
 from p2pledger.portal.staff import record_requests, search_log
 from p2pledger.portal.staff.patient_names import identifies, search_words
@@ -136,7 +136,7 @@ async def test_past_the_limit_a_number_still_opens_a_chart_but_nobody_is_named(t
         with monkeypatch.context() as outage:
             outage.setattr(search_log.SearchLog, "_count", broken)
             assert (await doctor.find(f"Ott {BORN}")).json()["matches"]
-        monkeypatch.setattr("p2pledger.custodian.service.staff_searches._HOUR_MS", -(2**40))
+        monkeypatch.setattr("p2pledger.custodian.access_log.staff_searches._HOUR_MS", -(2**40))
         assert (await doctor.find("756")).json()["exact"]["patient"]["birthDate"] == BORN
 
 

@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from p2pledger.client.drafts import Draft
 from p2pledger.client.encryption import seal_to
-from p2pledger.custodian.service.admissions import Admissions
-from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.enrolment_rows import EnrolmentRows
-from p2pledger.custodian.service.patient_details import Demographics, PatientRecord
-from p2pledger.custodian.service.reader_notes import ReaderNotes
-from p2pledger.custodian.service.spare_keys import SpareKeys
-from p2pledger.custodian.service.staff_credentials import personal_group
+from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.consents.reader_notes import ReaderNotes
+from p2pledger.custodian.patients.admissions import Admissions
+from p2pledger.custodian.patients.details import Demographics, PatientRecord
+from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
+from p2pledger.custodian.staff.credentials import personal_group
+from p2pledger.custodian.wallet_recovery.spare_keys import SpareKeys
 from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.enrolment.status import status_of
@@ -23,7 +23,7 @@ from p2pledger.health.identity.directory import KeyRotate
 from p2pledger.portal.staff.devices import SHIFT_MS
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Rejected
-from p2pledger.vault.portal_wire import ReaderNote
+from p2pledger.records.wire.portal_wire import ReaderNote
 from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.consents import grant_consent
 from p2pledger.wallet.keyring import PersonKeys

@@ -13,9 +13,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from p2pledger.http.websocket import forwarded_visitor_of
-from p2pledger.i18n import LANGUAGES
-from p2pledger.node.config import Address
+from p2pledger.health.i18n import LANGUAGES
+from p2pledger.home.config import Address
 from p2pledger.portal.app import serve_portal
 from p2pledger.portal.notices.addresses import AddressBook, Addressee, notices_location
 from p2pledger.portal.notices.codes import ConfirmationCodes
@@ -26,6 +25,7 @@ from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.notices.relay import REQUESTS_PER_MINUTE, forwarding_route
 from p2pledger.portal.notices.smtp import MailServer, RecipientRefused, is_mail_address
 from p2pledger.primitives.errors import ConfigError, StoreError, Unavailable
+from p2pledger.service.http.websocket import forwarded_visitor_of
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.portal.mailbox import LOGIN, UNKNOWN, Mailbox, running_mailbox
 

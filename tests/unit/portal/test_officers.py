@@ -17,11 +17,11 @@ from starlette.applications import Starlette
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.log_gaps import PartialLog, check_partial_log
-from p2pledger.custodian.erasure import EraseLetter
+from p2pledger.custodian.access_log.explanations import classes_in, line_at
+from p2pledger.custodian.erasure.steps import EraseLetter
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
-from p2pledger.custodian.service import complaints
-from p2pledger.custodian.service.log_explanations import classes_in, line_at
-from p2pledger.custodian.service.privacy import PrivacyRequests
+from p2pledger.custodian.patient_rights import complaints
+from p2pledger.custodian.patient_rights.privacy import PrivacyRequests
 from p2pledger.demo.records import bundle_of
 from p2pledger.health.access import leases
 from p2pledger.portal.names import read_names, sign_names
@@ -32,8 +32,15 @@ from p2pledger.portal.staff.officer.calls import OfficerCalls
 from p2pledger.portal.staff.officer.log_index import LogFilter, LogIndex
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.records.manifest import label_handle
-from p2pledger.vault.connection import open_vault
-from p2pledger.vault.privacy_wire import Complain, ExplainLines, GetScope, KeepErasureLetter, KeepStaffNames, LineRef
+from p2pledger.records.wire.connection import open_vault
+from p2pledger.records.wire.privacy_wire import (
+    Complain,
+    ExplainLines,
+    GetScope,
+    KeepErasureLetter,
+    KeepStaffNames,
+    LineRef,
+)
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 from tests.unit.audit.test_accounting import line

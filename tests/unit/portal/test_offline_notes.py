@@ -10,13 +10,13 @@ import pytest
 import trio
 from starlette.applications import Starlette
 
+from p2pledger.custodian.access_log import spool
+from p2pledger.custodian.access_log.staff_searches import StaffSearches
 from p2pledger.custodian.emergency.store import CAPSULES
-from p2pledger.custodian.service import spool
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
-from p2pledger.custodian.service.staff_searches import StaffSearches
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.health.access.emergency import OfflineOpening, sign_opening
 from p2pledger.health.key_release import policy
-from p2pledger.health_wire.dry_run_api import Foresee, Foreseen, ForeseeReply
+from p2pledger.health.wire.dry_run_api import Foresee, Foreseen, ForeseeReply
 from p2pledger.portal.staff import sessions
 from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.primitives.codec import encode

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.portal.notices.addresses import Addressee, notices_location
 from p2pledger.portal.notices.codes import ConfirmationCodes
 from p2pledger.portal.notices.old_addresses import open_addresses
 from p2pledger.primitives.errors import ConfigError, StoreError
-from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.portal.test_notices import CUSTODIAN, book_in
 from tests.unit.store.processes import forked

@@ -9,13 +9,16 @@ from fhir.resources.R4B.documentreference import DocumentReference
 
 from p2pledger.client.encryption import seal_to
 from p2pledger.custodian.ingest.seal import Capsules
-from p2pledger.custodian.service import complaints, intake, patient_notes, patient_rights
+from p2pledger.custodian.patient_rights import complaints
+from p2pledger.custodian.patient_rights import notes as patient_notes
+from p2pledger.custodian.patient_rights import requests as patient_rights
+from p2pledger.custodian.writes import intake
 from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code
-from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.privacy_wire import Complain, LineRef
-from p2pledger.vault.rights_wire import (
+from p2pledger.records.objects.objects import MemoryStore
+from p2pledger.records.wire.privacy_wire import Complain, LineRef
+from p2pledger.records.wire.rights_wire import (
     DELETION_MARK,
     AddNote,
     Correction,

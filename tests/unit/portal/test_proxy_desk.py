@@ -7,17 +7,17 @@ import pytest
 import trio
 
 from p2pledger.client.drafts import Draft
+from p2pledger.custodian.consents.proxy_changes import ProxyChanges
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.proxy_changes import ProxyChanges
 from p2pledger.health.consent import proxies
 from p2pledger.health.consent.proxies import DeceasedMark
 from p2pledger.network.certificates import make_certificate
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.proxy_desk import ProxyDesk, WitnessAnswer, _birthday
 from p2pledger.primitives.errors import InvalidInput, Rejected
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.proxy_wire import CosignProxyChange
-from p2pledger.vault.service import vault_port
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.proxy_wire import CosignProxyChange
+from p2pledger.records.wire.service import vault_port
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.execution.ledger import key
 from tests.unit.portal.test_meeting_patients import call

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.browser_signing import BrowserSigner
 from p2pledger.primitives.limits import NONCE_WINDOW
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.wallet.consents import ConsentCard, request_access
 from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.portal.test_staff_server import Consoles, consoles_in

@@ -7,10 +7,10 @@ import pytest
 from starlette.applications import Starlette
 from starlette.websockets import WebSocket
 
-from p2pledger.http.websocket import forwarded_visitor_of
 from p2pledger.portal.assets_path import require_portal
 from p2pledger.portal.console import OperatorConsole
 from p2pledger.primitives.errors import ConfigError
+from p2pledger.service.http.websocket import forwarded_visitor_of
 
 
 def test_without_the_pages_it_says_how_to_get_them(tmp_path: Path) -> None:

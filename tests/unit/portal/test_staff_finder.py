@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.service import staff_finder
-from p2pledger.custodian.service.log_explanations import line_at
+from p2pledger.custodian.access_log.explanations import line_at
+from p2pledger.custodian.staff import finder as staff_finder
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.primitives.errors import Code
-from p2pledger.vault.portal_wire import SearchStaff
-from p2pledger.vault.privacy_wire import LineRef
+from p2pledger.records.wire.portal_wire import SearchStaff
+from p2pledger.records.wire.privacy_wire import LineRef
 from tests.unit.portal.test_officers import hospital_in
 
 STAFF = "subject,role,until,display name\ndr-weber,physician,,Dr Jonas Weber\naudit,auditor,,\nclerk,clerk,,\n"

@@ -17,13 +17,12 @@ from starlette.applications import Starlette
 
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.emergency.store import EmergencyStore
-from p2pledger.custodian.role_limits import RoleLimitsSection, RoleLimitTable, store_role_limits
 from p2pledger.custodian.service.database import Tables
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.health.identity import credentials, directory
 from p2pledger.health.identity.directory import IdentitySuspend
-from p2pledger.http.client import client
+from p2pledger.home.store_settings import Location, Server
 from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.browser_signing import BrowserSigner, signed_request
 from p2pledger.portal.staff.organisation import Employer
@@ -34,13 +33,14 @@ from p2pledger.portal.staff.session_store import SESSIONS_PER_PERSON_MAX, SignIn
 from p2pledger.portal.staff.sign_in import RETURN_PATH, CodeFlow, RelyingParty, SignedIn
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected
+from p2pledger.records.objects.objects import MemoryStore
 from p2pledger.records.vault import Vault
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location, Server
-from p2pledger.store.store import Store
-from p2pledger.vault.custodian_wire import PageReply, WindowContent
-from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.summary_wire import ALERT, ListPage, RecordWindow
+from p2pledger.records.wire.custodian_wire import PageReply, WindowContent
+from p2pledger.records.wire.summary_wire import ALERT, ListPage, RecordWindow
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.client import client
+from p2pledger.service.role_limits import RoleLimitsSection, RoleLimitTable, store_role_limits
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.unit.gateway.place import Place, place_in

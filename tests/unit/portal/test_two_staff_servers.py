@@ -8,7 +8,7 @@ import trio
 
 from p2pledger.portal.staff import devices, sessions
 from p2pledger.portal.staff.open_emergencies import Emergency
-from p2pledger.store.errors import LockBusy
+from p2pledger.service.database.errors import LockBusy
 from tests.unit.portal.test_staff_server import consoles_in
 from tests.unit.store.probes import raw_bytes, unreachable
 

@@ -16,10 +16,10 @@ from hypothesis import strategies as st
 
 from p2pledger import USES_NATIVE
 from p2pledger.chain import receipt, transaction
+from p2pledger.node.storage import patches
 from p2pledger.primitives import limits, merkle, native
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.storage import patches
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,9 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.primitives.errors import StoreError
 from p2pledger.records.batch_index import IndexSettings
 from p2pledger.records.batch_rows import BY_OWNER, CHECKPOINT, INDEXED, owner_of
+from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.vault import Vault
-from p2pledger.vault.bucket import BucketStore
-from p2pledger.vault.objects import DirectoryStore
 from p2pledger.wallet.keyring import Patient
 from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from p2pledger.custodian.erasure import further_copies
+from p2pledger.custodian.erasure.steps import further_copies
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.seal import prepare_bundle

@@ -11,8 +11,8 @@ from p2pledger.portal.staff.patient_names import PatientNames, search_words
 from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.records import batch_index
 from p2pledger.records.batch_rows import BY_OWNER, CHECKPOINT, INDEXED, BatchRows, Checkpoint
+from p2pledger.records.objects import arrivals
 from p2pledger.records.vault import Vault
-from p2pledger.vault import arrivals
 from tests.unit.custodian.test_ingest import CUSTODIAN
 from tests.unit.records.indexing import ANN, BEA, Killed, Storage, chart
 

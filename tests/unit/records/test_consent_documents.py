@@ -6,17 +6,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.audit import words
 from p2pledger.chain.genesis import Parameters
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
-from p2pledger.fhir.sensitivity import FIRST, IMPLIED, SENSITIVE
 from p2pledger.health.consent.contracts import ActorOpening, Consent
 from p2pledger.health.consent.proxies import ProxyGrant
+from p2pledger.health.fhir.sensitivity import FIRST, IMPLIED, SENSITIVE
 from p2pledger.health.identity.credentials import CredentialIssue, Group
 from p2pledger.health.records.commitments import record_handle
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import Height, Millis
+from p2pledger.records.audit import words
 from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent, grant_of_document
 from p2pledger.records.consent_names import Names, names_of
 from p2pledger.wallet.consents import ConsentCard

@@ -13,27 +13,27 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.audit.consent_exceptions import exceptions
 from p2pledger.custodian.ingest.exclusions import consents_missing_copies, excluded, excluded_months
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
-from p2pledger.fhir.compartments import only_class_of
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import judge
 from p2pledger.health.consent.record_versions import meaning
+from p2pledger.health.fhir.compartments import only_class_of
 from p2pledger.health.key_release.scope_check import check_declared
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId, Height
 from p2pledger.records.attached_files import attached_files
+from p2pledger.records.audit.consent_exceptions import exceptions
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent, grant_of_document
 from p2pledger.records.consent_names import Names, names_of, with_files
 from p2pledger.records.manifest import HandleName, Manifest
 from p2pledger.records.multi_month import lasting
+from p2pledger.records.objects.objects import MemoryStore
 from p2pledger.records.reader import ask_for
 from p2pledger.records.vault import Vault
-from p2pledger.vault.objects import MemoryStore
 from p2pledger.wallet.keyring import Custodian, Patient, PersonKeys
 from tests.consents import ANN, consent, data, deny, labels, permit, purposes
 from tests.r4 import TYPES, resource

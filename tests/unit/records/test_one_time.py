@@ -14,11 +14,12 @@ from p2pledger.custodian.ingest import deposits as depositing
 from p2pledger.custodian.ingest.commit import one_time_of
 from p2pledger.custodian.ingest.deposits import demand_enough, deposit
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext, PreparedBatch, prepare_bundle
-from p2pledger.fhir.spans import extract_bundle
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.health.key_release import deposit_check, policy
 from p2pledger.health.key_release.deposits import DepositAck, bits_of
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseClock
-from p2pledger.health_wire.api import Deposit, DepositReply, GetShares, Reply, Request, SharesReply
+from p2pledger.health.threshold.one_time import OneTime, OneTimeHolder
+from p2pledger.health.wire.api import Deposit, DepositReply, GetShares, Reply, Request, SharesReply
 from p2pledger.network.clients import Session
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
@@ -27,7 +28,6 @@ from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.openings import PORTION_BYTES_MAX, portions, secret_of
 from p2pledger.records.reader import read_records
 from p2pledger.records.vault import Vault
-from p2pledger.threshold.one_time import OneTime, OneTimeHolder
 from p2pledger.wallet.keyring import Patient
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, Holder, Ward

@@ -12,7 +12,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.own_records import OwnRecords, own_parts
 from p2pledger.records.vault import Vault
-from p2pledger.vault.patient_wire import FetchOwn, OwnReply, PieceMark
+from p2pledger.records.wire.patient_wire import FetchOwn, OwnReply, PieceMark
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.guarded import AUNT, BROTHER, Guarded

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.spans import extract_bundle
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records import lost_labels, standalone_verify
+from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.patient_export import hand_over, own_batches, write_export
-from p2pledger.vault.objects import DirectoryStore
 from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.client.readers import PATIENT_BOX, Ward
 from tests.unit.health.world import PATIENT, PID

@@ -11,19 +11,19 @@ from msgspec.structs import replace
 
 from p2pledger.client import fresh
 from p2pledger.client.ledger import ClientTimeouts
-from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import alerts_of, decode_alert
-from p2pledger.health_wire.api import SharesReply
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.wire.api import SharesReply
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected, Unavailable
 from p2pledger.records import reader as reading
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import SealedRecord
 from p2pledger.records.reader import OwnVault, RecordMismatch, ValidatorFailure, ask_for, read_records, tell
 from p2pledger.records.tickets import Tickets
-from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.wallet.consents import decision_of
 from p2pledger.wallet.keyring import PersonKeys
 from tests.attack import Check, Without

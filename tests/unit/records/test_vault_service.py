@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.health.fhir.spans import extract_bundle
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock, ReleaseRequest
 from p2pledger.health.records.commitments import RecordRef, scope_commit
@@ -20,16 +20,16 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, NodeId
 from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.objects.copies import Copies
+from p2pledger.records.objects.objects import CorruptObject, DirectoryStore
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.reader import read_records
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.records.vault_service import RecordService, VaultSource, hand_out
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.copies import Copies
-from p2pledger.vault.objects import CorruptObject, DirectoryStore
-from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.service import Caller, Handler, vault_port
-from p2pledger.vault.wire import Answer, FetchRecords, Question
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.service import Caller, Handler, vault_port
+from p2pledger.records.wire.wire import Answer, FetchRecords, Question
 from tests.attack import Without
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.execution.ledger import id16, key

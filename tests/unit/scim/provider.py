@@ -8,9 +8,9 @@ from urllib.parse import parse_qsl
 from scim2_server.requests import ScimRequest
 from scim2_server.responses import ScimResponse
 
+from p2pledger.custodian.scim.endpoints import ScimEndpoints
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.staff_file import StaffListReader
-from p2pledger.scim.endpoints import ScimEndpoints
+from p2pledger.custodian.staff.list_file import StaffListReader
 
 BASE = "https://scim.city.example/scim/v2"
 USER, GROUP = "urn:ietf:params:scim:schemas:core:2.0:User", "urn:ietf:params:scim:schemas:core:2.0:Group"

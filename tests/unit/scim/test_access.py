@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.custodian.service import staff_file
-from p2pledger.custodian.service.staff import Staff
+from p2pledger.custodian.staff import list_file as staff_file
+from p2pledger.custodian.staff.registration import Staff
 from p2pledger.health.identity import directory
 from tests.unit.gateway.place import DEFAULT_LEASES, ids, observation, place_in
 from tests.unit.portal.test_staff_server import consoles_in

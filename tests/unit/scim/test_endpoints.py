@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.service import staff_pushed
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.staff_file import FALLBACK_MS
-from p2pledger.custodian.service.staff_pushed import DOCUMENTS, PushedStore, issue_token
+from p2pledger.custodian.staff import pushed as staff_pushed
+from p2pledger.custodian.staff.list_file import FALLBACK_MS
+from p2pledger.custodian.staff.pushed import DOCUMENTS, PushedStore, issue_token
 from p2pledger.primitives.errors import StoreError, Unavailable
 from tests.unit.scim.provider import DEACTIVATE, ENTERPRISE, GROUP, USER, Provider, id_of
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from p2pledger.custodian.service.staff_report import report_on
-from p2pledger.custodian.service.staff_scim import SEVERAL_ROLES
+from p2pledger.custodian.staff.list_report import report_on
+from p2pledger.custodian.staff.list_scim import SEVERAL_ROLES
 from tests.unit.scim.provider import ENTERPRISE, USER, Provider
 
 pytestmark = pytest.mark.slow

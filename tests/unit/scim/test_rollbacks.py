@@ -8,12 +8,12 @@ import httpx2
 import pytest
 from obstore.store import MemoryStore
 
+from p2pledger.custodian.scim.server import scim_app
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.staff_pushed import PushedStore, is_valid_token, issue_token
+from p2pledger.custodian.staff.pushed import PushedStore, is_valid_token, issue_token
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import StoreError
-from p2pledger.scim.server import scim_app
-from p2pledger.store.settings import Location
-from p2pledger.vault.bucket import BucketStore
+from p2pledger.records.objects.bucket import BucketStore
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.scim.provider import BASE, DEACTIVATE, Provider, id_of
 

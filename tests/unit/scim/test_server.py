@@ -11,11 +11,11 @@ import httpx2
 import pytest
 import trio
 
+from p2pledger.custodian.scim import server
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.staff_pushed import issue_token
+from p2pledger.custodian.staff.pushed import issue_token
 from p2pledger.demo.gateway import free_port
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.scim import server
 from tests.unit.cli.town import run, said
 from tests.unit.execution.ledger import GENESIS_MS
 from tests.unit.scim.provider import BASE, GROUP, USER

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.cli.common.output import CommandContext
-from p2pledger.custodian import account_key
+from p2pledger.custodian.two_machines import account_key
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.sdk.connector import Connector

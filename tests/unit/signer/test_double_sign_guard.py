@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from p2pledger.consensus.journal import HaltRecord, KeyJournal, VoteRecord
 from p2pledger.consensus.messages import Message
+from p2pledger.node.signer.double_sign_guard import DoubleSignGuard
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import Height, ValidatorId
-from p2pledger.signer.double_sign_guard import DoubleSignGuard
 from tests.attack import Without
 from tests.interfaces.chains import CHAIN, ME, certificate, chain_of, commit, prepare, proposed, standing, view_change
 

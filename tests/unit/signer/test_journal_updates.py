@@ -1,9 +1,9 @@
 """What a copy tells the signer of its votes (P25)."""
 
 from p2pledger.consensus.journal import VoteRecord
+from p2pledger.node.signer.journal_updates import JournalUpdates
+from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.signer.journal_updates import JournalUpdates
-from p2pledger.storage.memory import MemoryLedgerStore
 from tests.interfaces.chains import CHAIN, GENESIS, certificate, commit, fill, prepare, standing, view_change, vote
 
 LIFE = Bytes16(b"1" * 16)

@@ -8,8 +8,8 @@ from random import Random
 import lmdb
 import pytest
 
+from p2pledger.home.files import put_private, sync_folder
 from p2pledger.sim.whole.disk import SECTOR, Disk
-from p2pledger.storage.files import put_private, sync_folder
 
 
 def outcomes(folder: Path, write: Callable[[Path], object]) -> set[tuple[tuple[str, bytes], ...]]:

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from p2pledger.engine.ports import StateFlush
+from p2pledger.node.storage.memory import MemoryStateStore
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height
@@ -13,7 +14,6 @@ from p2pledger.state import memory
 from p2pledger.state.memory import remembered, remembered_if_frequent, scan_matching
 from p2pledger.state.overlay import BlockDraft, Overlay
 from p2pledger.state.view import NOTHING, StateView
-from p2pledger.storage.memory import MemoryStateStore
 
 KEYS = st.sampled_from([bytes([first, second]) for first in b"ab" for second in b"12"] + [b"a", b"b"])
 CHANGES = st.dictionaries(KEYS, st.none() | st.sampled_from([b"a1", b"a2", b"b1", b"b"]), max_size=4)

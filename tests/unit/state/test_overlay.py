@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from p2pledger.engine.ports import StateFlush
+from p2pledger.node.storage.memory import MemoryStateStore
 from p2pledger.primitives.ids import Height
 from p2pledger.state.overlay import BlockDraft, Overlay
-from p2pledger.storage.memory import MemoryStateStore
 
 KEYS = st.binary(min_size=1, max_size=2)
 CHANGES = st.dictionaries(KEYS, st.none() | st.binary(max_size=2), max_size=30)

@@ -4,10 +4,10 @@ from importlib.util import find_spec
 
 import pytest
 
-from p2pledger.storage import state_store
-from p2pledger.storage.buffer_choice import native_buffer
-from p2pledger.storage.buffers import BufferFactory
-from p2pledger.storage.python_buffer import PythonBuffer
+from p2pledger.node.storage import state_store
+from p2pledger.node.storage.buffer_choice import native_buffer
+from p2pledger.node.storage.buffers import BufferFactory
+from p2pledger.node.storage.python_buffer import PythonBuffer
 
 BUFFERS: dict[str, BufferFactory] = {"python": PythonBuffer}
 if find_spec("p2pledger_native"):

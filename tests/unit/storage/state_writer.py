@@ -8,10 +8,10 @@ from pathlib import Path
 from random import Random
 
 from p2pledger.engine.ports import StateFlush
+from p2pledger.node.storage import write_buffer
+from p2pledger.node.storage.patches import CELL
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.ids import Height
-from p2pledger.storage import write_buffer
-from p2pledger.storage.patches import CELL
-from p2pledger.storage.state_store import LmdbStateStore
 from tests.interfaces.chains import CHAIN
 
 ROOM = 12_000

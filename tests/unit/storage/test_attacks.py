@@ -8,14 +8,14 @@ import pytest
 from p2pledger.chain.batch import batch_id
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody
+from p2pledger.node.storage import environment, rules
+from p2pledger.node.storage.environment import Environment
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.memory import MemoryLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import BlockHash, ChainId, Height, NodeId, View
-from p2pledger.storage import environment, rules
-from p2pledger.storage.environment import Environment
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.memory import MemoryLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
 from tests.attack import Check, Without
 from tests.interfaces import chains
 from tests.interfaces.chains import (

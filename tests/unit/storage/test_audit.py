@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 
 from p2pledger.engine.ports import StateFlush
+from p2pledger.node.storage.audit import audit_state
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height
 from p2pledger.state import tree
-from p2pledger.storage.audit import audit_state
-from p2pledger.storage.state_store import LmdbStateStore
 from tests.interfaces.chains import CHAIN
 
 pytestmark = pytest.mark.slow

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.storage import batch_sync
+from p2pledger.home import batch_sync
 
 
 @pytest.mark.parametrize(("kind", "is_alone"), [("ext4", False), ("overlay", True), ("nfs4", True), ("", True)])

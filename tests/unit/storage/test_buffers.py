@@ -13,11 +13,11 @@ import lmdb
 import pytest
 
 from p2pledger import USES_NATIVE
+from p2pledger.node.storage import buffer_choice, state_log, state_store, write_buffer
+from p2pledger.node.storage.buffers import STATE_ROW, StoredTable
+from p2pledger.node.storage.python_buffer import PythonBuffer
+from p2pledger.node.storage.state_store import LmdbStateSnapshot, LmdbStateStore
 from p2pledger.primitives.errors import StoreError, UnusableStore
-from p2pledger.storage import buffer_choice, state_log, state_store, write_buffer
-from p2pledger.storage.buffers import STATE_ROW, StoredTable
-from p2pledger.storage.python_buffer import PythonBuffer
-from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore
 from p2pledger.version import uses_native_code
 from tests.interfaces.chains import CHAIN
 from tests.unit.storage.both_buffers import BUFFERS, use_buffer

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.node.storage.deposit_files import DepositFiles
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.ids import ChainId, NodeId
-from p2pledger.storage.deposit_files import DepositFiles
 
 CHAIN, NODE = ChainId(b"c" * 32), NodeId(b"n" * 32)
 

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.home.files import create_private, make_private_folder, write_new
+from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import create_consortium, init_member
-from p2pledger.node.home.home import Home, write_new
 from p2pledger.node.home.stores import opened_stores
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.storage.files import create_private, make_private_folder
-from p2pledger.vault.objects import DirectoryStore
+from p2pledger.records.objects.objects import DirectoryStore
 
 
 def founded(folder: Path) -> Path:

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.storage.home_lock import exclusive_lock
 
 
 def test_one_at_a_time(tmp_path: Path) -> None:

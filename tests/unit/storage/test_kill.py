@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from p2pledger.consensus.journal import BlockRecord, JournalRecord, VoteRecord
+from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, commit, ids, prepare
 from tests.unit.storage.writer import STEPS, block_at, bodies_of
 

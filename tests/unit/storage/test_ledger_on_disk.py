@@ -10,14 +10,14 @@ import lmdb
 import pytest
 
 from p2pledger.chain.batch import batch_id
+from p2pledger.node.storage.environment import SAFE_FLAGS, Environment
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.memory import MemoryLedgerStore
+from p2pledger.node.storage.rules import FORMAT, PROMISED_FORMAT
+from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, StoreError, UnusableStore
 from p2pledger.primitives.ids import BlockHash, ChainId, Height, NodeId
-from p2pledger.storage.environment import SAFE_FLAGS, Environment
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.memory import MemoryLedgerStore
-from p2pledger.storage.rules import FORMAT, PROMISED_FORMAT
-from p2pledger.storage.state_store import LmdbStateStore
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, body, fill, prepare, vote
 
 

@@ -6,14 +6,14 @@ from contextlib import closing
 
 import pytest
 
-from p2pledger.storage.environment import Environment
+from p2pledger.node.storage.environment import Environment
 
 pytestmark = pytest.mark.slow
 
 _COPY = """
 import sys, lmdb
 from pathlib import Path
-from p2pledger.storage.environment import copied
+from p2pledger.node.storage.environment import copied
 
 def wait(result=None):
     print(flush=True)

@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from p2pledger.engine.ports import StateFlush
+from p2pledger.node.storage import write_buffer
+from p2pledger.node.storage.patches import CELL, Patch, patch_between
+from p2pledger.node.storage.state_store import LOG, TREE, LmdbStateStore
 from p2pledger.primitives.ids import Height
-from p2pledger.storage import write_buffer
-from p2pledger.storage.patches import CELL, Patch, patch_between
-from p2pledger.storage.state_store import LOG, TREE, LmdbStateStore
 from tests.interfaces.chains import CHAIN
 from tests.unit.storage.test_write_buffer import table
 

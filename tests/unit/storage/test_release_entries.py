@@ -5,11 +5,11 @@ from pathlib import Path
 import pytest
 
 from p2pledger.health.key_release.policy import ReleaseEntry
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.key_release import AccessContext
+from p2pledger.node.storage.release_entries import ReleaseLog
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, NodeId
-from p2pledger.storage.release_entries import ReleaseLog
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.key_release import AccessContext
 
 CHAIN, NODE = ChainId(b"c" * 32), NodeId(b"n" * 32)
 ONE, TWO = Bytes16(b"1" * 16), Bytes16(b"2" * 16)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.node.storage.environment import Environment, compacted
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.storage.environment import Environment, compacted
 
 pytestmark = pytest.mark.slow
 

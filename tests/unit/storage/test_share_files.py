@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.health.threshold.dkg import CeremonyId
 from p2pledger.health.threshold_key.key_keeper import CeremonyRequest, SecretName
+from p2pledger.home import files
+from p2pledger.node.storage.share_files import ShareFiles
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import ChainId, NodeId
-from p2pledger.storage import files
-from p2pledger.storage.share_files import ShareFiles
-from p2pledger.threshold.dkg import CeremonyId
 
 CHAIN, NODE = ChainId(b"c" * 32), NodeId(b"n" * 32)
 SEED = SecretName("seed", CeremonyId(1, 0, 2))

@@ -7,11 +7,11 @@ import pytest
 
 from p2pledger.consensus.journal import ViewRecord
 from p2pledger.consensus.recovery import FirstStart, HighWaterMark
+from p2pledger.node.storage.ledger import LmdbLedgerStore
+from p2pledger.node.storage.memory import MemoryLedgerStore
+from p2pledger.node.storage.sign_floor import SignFloor
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Epoch, Height, View
-from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.memory import MemoryLedgerStore
-from p2pledger.storage.sign_floor import SignFloor
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, chain_of, commit_of, fill, prepare, vote
 
 MINE, OTHER = b"m" * 16, b"o" * 16

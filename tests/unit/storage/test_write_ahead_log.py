@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.node.storage.block_reader import reading_blocks
+from p2pledger.node.storage.environment import Environment
+from p2pledger.node.storage.ledger import copy_ledger
+from p2pledger.node.storage.log_file import LOG_BYTES, PAGE, SECTOR, LogFile, read_entries
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, StoreError, UnusableStore
-from p2pledger.storage.block_reader import reading_blocks
-from p2pledger.storage.environment import Environment
-from p2pledger.storage.ledger import copy_ledger
-from p2pledger.storage.log_file import LOG_BYTES, PAGE, SECTOR, LogFile, read_entries
 from tests.interfaces.chains import body, fill, prepare, vote
 from tests.unit.storage.test_kill import check_store, writer
 from tests.unit.storage.test_ledger_on_disk import files_of_at_most, flip, opened

@@ -9,21 +9,21 @@ from random import Random
 import pytest
 
 from p2pledger.engine.ports import StateFlush
+from p2pledger.node.storage import write_buffer
+from p2pledger.node.storage.audit import audit_state
+from p2pledger.node.storage.environment import Environment
+from p2pledger.node.storage.state_store import LOG, STATE, LmdbStateStore
+from p2pledger.node.storage.write_buffer import ABSENT, LEAVING_MAX, ROW_BYTES, SLICE, SMALL_FLUSHES, TURN, WriteBuffer
 from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import Height
 from p2pledger.state.view import Writes
-from p2pledger.storage import write_buffer
-from p2pledger.storage.audit import audit_state
-from p2pledger.storage.environment import Environment
-from p2pledger.storage.state_store import LOG, STATE, LmdbStateStore
-from p2pledger.storage.write_buffer import ABSENT, LEAVING_MAX, ROW_BYTES, SLICE, SMALL_FLUSHES, TURN, WriteBuffer
 from tests.interfaces.chains import CHAIN
 
 RECORDED_ROOT = bytes.fromhex("f5f16e6e98059ef4d2fb313e787e102c0ff443737ac71efd2281798e610d2d4f")
 _READER = """
 import sys
 from pathlib import Path
-from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.node.storage.state_store import LmdbStateStore
 from tests.interfaces.chains import CHAIN
 store = LmdbStateStore(Path(sys.argv[1]), CHAIN)
 for _ in sys.stdin:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from p2pledger.chain.block import Header
 from p2pledger.engine.ports import LedgerWrite
+from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, append, body, commit, header, prepare, proposed, vote
 
 STEPS = ("prepared", "voted", "committed")

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.home.store_settings import Location
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.store import Store
 
 KEYS = StoreKeys.derive(bytes(32), "tests")
 

@@ -4,8 +4,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from p2pledger.store.errors import StoreUnreachable
-from p2pledger.store.store import Store
+from p2pledger.service.database.errors import StoreUnreachable
+from p2pledger.service.database.store import Store
 
 
 def raw_bytes(store):

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.store import admin
-from p2pledger.store.queues import Batch
-from p2pledger.store.restores import BackupMark
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database import admin
+from p2pledger.service.database.queues import Batch
+from p2pledger.service.database.restores import BackupMark
+from p2pledger.service.database.store import Store
 from tests.unit.store.conftest import KEYS
 
 CARDS = {b"%d" % number: b"card" for number in range(7)}

@@ -8,11 +8,11 @@ from dataclasses import replace
 
 import pytest
 
-from p2pledger.store import admin
-from p2pledger.store.admin import ServerStatus
-from p2pledger.store.checks import examine, server_findings
-from p2pledger.store.roles import roles_sql
-from p2pledger.store.settings import Server
+from p2pledger.home.store_settings import Server
+from p2pledger.service.database import admin
+from p2pledger.service.database.admin import ServerStatus
+from p2pledger.service.database.checks import examine, server_findings
+from p2pledger.service.database.roles import roles_sql
 from tests.postgres import PostgresServer
 from tests.unit.store.test_move import folder_at, opened
 

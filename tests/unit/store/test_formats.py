@@ -12,15 +12,15 @@ from pathlib import Path
 import pytest
 import sqlalchemy as sa
 
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import UnusableStore
-from p2pledger.store import admin
-from p2pledger.store.queues import Batch, NewItem
-from p2pledger.store.settings import Location
-from p2pledger.store.sql.database import driver_for
-from p2pledger.store.sql.schema import FORMAT, describe
-from p2pledger.store.sql.sqlite import SqliteConnection
-from p2pledger.store.sql.statements import Statement
-from p2pledger.store.store import Store
+from p2pledger.service.database import admin
+from p2pledger.service.database.queues import Batch, NewItem
+from p2pledger.service.database.sql.database import driver_for
+from p2pledger.service.database.sql.schema import FORMAT, describe
+from p2pledger.service.database.sql.sqlite import SqliteConnection
+from p2pledger.service.database.sql.statements import Statement
+from p2pledger.service.database.store import Store
 from tests.unit.store.conftest import KEYS
 from tests.unit.store.processes import forked
 

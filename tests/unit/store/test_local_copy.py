@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from p2pledger.store import change_log, local_copy
-from p2pledger.store.errors import StoreUnreachable
-from p2pledger.store.local_copy import CopyRules
-from p2pledger.store.outages import CopiedStore
+from p2pledger.service.database import change_log, local_copy
+from p2pledger.service.database.errors import StoreUnreachable
+from p2pledger.service.database.local_copy import CopyRules
+from p2pledger.service.database.outages import CopiedStore
 from tests.unit.store.conftest import KEYS
 
 pytestmark = pytest.mark.system

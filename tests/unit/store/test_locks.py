@@ -8,11 +8,11 @@ import pytest
 import trio
 
 from p2pledger.custodian.service.database import Tables
-from p2pledger.store import lock_rows
-from p2pledger.store.errors import LockBusy, LockLost, StoreUnreachable
-from p2pledger.store.file_locks import FileLocks
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.home.store_settings import Location
+from p2pledger.service.database import lock_rows
+from p2pledger.service.database.errors import LockBusy, LockLost, StoreUnreachable
+from p2pledger.service.database.file_locks import FileLocks
+from p2pledger.service.database.store import Store
 from tests.postgres import wait_until
 from tests.unit.custodian.stage import CUSTODIAN
 from tests.unit.store.conftest import KEYS

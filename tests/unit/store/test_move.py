@@ -11,15 +11,15 @@ from itertools import count
 
 import pytest
 
+from p2pledger.home.store_settings import Server
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, UnusableStore
-from p2pledger.store import admin, move
-from p2pledger.store.files import leave_note
-from p2pledger.store.folder import StoreFolder
-from p2pledger.store.marker import MARKER
-from p2pledger.store.move import join_server, move_to_files, move_to_server
-from p2pledger.store.settings import Server
-from p2pledger.store.sql.database import server_database
-from p2pledger.store.store import Store
+from p2pledger.service.database import admin, move
+from p2pledger.service.database.files import leave_note
+from p2pledger.service.database.folder import StoreFolder
+from p2pledger.service.database.marker import MARKER
+from p2pledger.service.database.move import join_server, move_to_files, move_to_server
+from p2pledger.service.database.sql.database import server_database
+from p2pledger.service.database.store import Store
 from tests.unit.store.conftest import KEYS
 from tests.unit.store.processes import FORK, forked
 
@@ -124,7 +124,7 @@ def test_a_moved_file_is_overwritten_unless_it_has_another_name(tmp_path):
 
 def die_before_step(number):
     """Kill this process before it makes its `number`th change to a server or to the names in a folder."""
-    from p2pledger.store.sql.postgres import PostgresConnection
+    from p2pledger.service.database.sql.postgres import PostgresConnection
 
     steps, execute = count(1), PostgresConnection._execute
 

@@ -10,14 +10,14 @@ from threading import Event
 
 import pytest
 
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import ConfigError, StoreError, UnusableStore
-from p2pledger.store import admin
-from p2pledger.store.errors import CommitUnknown, StoreUnavailable, StoreUnreachable
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.queues import Batch, NewItem
-from p2pledger.store.settings import Location
-from p2pledger.store.sql.statements import Statement
-from p2pledger.store.store import Store
+from p2pledger.service.database import admin
+from p2pledger.service.database.errors import CommitUnknown, StoreUnavailable, StoreUnreachable
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.queues import Batch, NewItem
+from p2pledger.service.database.sql.statements import Statement
+from p2pledger.service.database.store import Store
 from tests.postgres import PostgresServer, wait_until
 from tests.unit.store.conftest import KEYS
 from tests.unit.store.processes import FORK, forked, has_succeeded
@@ -224,7 +224,7 @@ def test_a_store_outlasts_a_restart_a_silent_standby_and_a_failover_from_a_froze
 
 
 def test_during_an_outage_only_one_thread_waits_for_the_server(on_server, monkeypatch):
-    from p2pledger.store.sql.postgres import PostgresDriver
+    from p2pledger.service.database.sql.postgres import PostgresDriver
 
     store, is_probing, may_go_on = with_server(on_server, timeout_s=59), Event(), Event()
     connect = PostgresDriver._connect

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from p2pledger.store.queues import Batch, NewItem
+from p2pledger.service.database.queues import Batch, NewItem
 from tests.postgres import wait_until
 from tests.unit.store.processes import forked, has_succeeded
 

@@ -10,18 +10,18 @@ from types import SimpleNamespace
 
 import pytest
 
+from p2pledger.custodian.backup.restore_comparison import Comparison
 from p2pledger.custodian.emergency import store as emergency_store
-from p2pledger.custodian.operator_files import OperatorFiles, Version
-from p2pledger.custodian.restore_comparison import Comparison
+from p2pledger.custodian.two_machines.operator_files import OperatorFiles, Version
 from p2pledger.gateway.labels.shared_tables import SharedTables
 from p2pledger.gateway.operations import export_store
+from p2pledger.home.store_settings import Location
 from p2pledger.portal.notices import old_addresses
-from p2pledger.store import local_copy
-from p2pledger.store.change_log import Changes, Head
-from p2pledger.store.errors import StoreUnreachable
-from p2pledger.store.restores import BackupMark
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.service.database import local_copy
+from p2pledger.service.database.change_log import Changes, Head
+from p2pledger.service.database.errors import StoreUnreachable
+from p2pledger.service.database.restores import BackupMark
+from p2pledger.service.database.store import Store
 from tests.unit.store.test_recorded_services import GATEWAY_KEYS, ID, NOW_MS, STAFF_FILES
 
 

@@ -11,21 +11,22 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2pledger.custodian import account_key, copy_keeper, machines
+from p2pledger.applications.medicines.server.jobs import CaptureJobs
+from p2pledger.custodian.access_log.scopes import AccessScopes
 from p2pledger.custodian.audit_result import last_audit
+from p2pledger.custodian.consents import proxy_changes
 from p2pledger.custodian.daemon import accepted_as_lost
 from p2pledger.custodian.emergency.journal import ORGANISATION, Entry, Journal, Progress
 from p2pledger.custodian.emergency.old_folder import CAPSULES
-from p2pledger.custodian.erasure_rows import ErasureRows
-from p2pledger.custodian.guardian_copies import GuardianCopies
-from p2pledger.custodian.operator_files import FileGroup, OperatorFiles, Version
-from p2pledger.custodian.service import proxy_changes
-from p2pledger.custodian.service.access_scopes import AccessScopes
-from p2pledger.custodian.service.complaints import Complaints
+from p2pledger.custodian.emergency.reasons import EmergencyReasons
+from p2pledger.custodian.erasure.rows import ErasureRows
+from p2pledger.custodian.patient_rights.complaints import Complaints
+from p2pledger.custodian.reads.withheld import WithheldRows
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.custodian.service.wallet_copies import WalletCopies
-from p2pledger.custodian.withheld import WithheldRows
+from p2pledger.custodian.two_machines import account_key, copy_keeper, machines
+from p2pledger.custodian.two_machines.operator_files import FileGroup, OperatorFiles, Version
+from p2pledger.custodian.wallet_recovery.guardian_copies import GuardianCopies
+from p2pledger.custodian.wallet_recovery.wallet_copies import WalletCopies
 from p2pledger.gateway.hints import Hints
 from p2pledger.gateway.imported import is_first_import
 from p2pledger.gateway.operations.export_store import ExportStore
@@ -34,9 +35,8 @@ from p2pledger.gateway.sources import locator
 from p2pledger.health.access.emergency import OfflineOpening
 from p2pledger.health.access.emergency_sequences import sequence_start
 from p2pledger.health.consent.proxies import ProxyRevoke
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.medicines.server.jobs import CaptureJobs
-from p2pledger.node.home.home import Layout
+from p2pledger.home.layout import Layout
+from p2pledger.home.store_settings import Location
 from p2pledger.node.home.last_backup import LastBackup, read_last_backup
 from p2pledger.portal.notices.addresses import AddressBook, Addressee
 from p2pledger.portal.notices.challenges import Challenges
@@ -49,15 +49,15 @@ from p2pledger.portal.staff.session_store import SignIns, open_session_store
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import StoreError, UnusableStore
+from p2pledger.records.objects.objects import DirectoryStore
+from p2pledger.records.wire.proxy_wire import ProxyChange
+from p2pledger.records.wire.rights_wire import Correction, CorrectionAnswer, CorrectionRequest, DisputedRecord
 from p2pledger.records.withheld import WithheldFile
-from p2pledger.store import change_log
-from p2pledger.store.keys import StoreKeys
-from p2pledger.store.marker import Marker, read_marker
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
-from p2pledger.vault.objects import DirectoryStore
-from p2pledger.vault.proxy_wire import ProxyChange
-from p2pledger.vault.rights_wire import Correction, CorrectionAnswer, CorrectionRequest, DisputedRecord
+from p2pledger.service.database import change_log
+from p2pledger.service.database.keys import StoreKeys
+from p2pledger.service.database.marker import Marker, read_marker
+from p2pledger.service.database.store import Store
+from p2pledger.service.http.errors import Fault, RequestError
 from p2pledger.wallet.keyring import Custodian
 
 CUSTODIAN, NOW_MS = Custodian.of_box_seed(b"o" * 16, b"s" * 32), 1_800_000_000_000

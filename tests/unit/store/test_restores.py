@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from p2pledger.store import admin
-from p2pledger.store.move import move_to_files
-from p2pledger.store.restores import UNKNOWN_AGE
-from p2pledger.store.settings import Location
-from p2pledger.store.store import Store
+from p2pledger.home.store_settings import Location
+from p2pledger.service.database import admin
+from p2pledger.service.database.move import move_to_files
+from p2pledger.service.database.restores import UNKNOWN_AGE
+from p2pledger.service.database.store import Store
 from tests.postgres import PostgresServer
 from tests.unit.store.conftest import KEYS
 from tests.unit.store.test_move import folder_at, opened, quiet, without_url

@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store import admin
-from p2pledger.store import rows as rows_module
-from p2pledger.store.sql.statements import Statement
-from p2pledger.store.store import Store
+from p2pledger.service.database import admin
+from p2pledger.service.database import rows as rows_module
+from p2pledger.service.database.sql.statements import Statement
+from p2pledger.service.database.store import Store
 from tests.unit.store.conftest import KEYS
 from tests.unit.store.processes import forked, has_succeeded
 

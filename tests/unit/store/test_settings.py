@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.node.config import load_config
+from p2pledger.home.config import load_config
+from p2pledger.home.store_settings import Location, Server, StoreSection
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.store.settings import Location, Server, StoreSection
-from p2pledger.store.store import Store
+from p2pledger.service.database.store import Store
 from tests.unit.store.conftest import KEYS
 
 URL = "postgresql://custodian@db1:5432,[::1]:5433/hospital?sslmode=verify-full"
@@ -44,6 +44,6 @@ def test_a_password_in_the_settings_is_refused_without_being_quoted(tmp_path, li
 
 
 def test_a_missing_driver_is_explained(tmp_path, monkeypatch):
-    monkeypatch.setitem(sys.modules, "p2pledger.store.sql.postgres", None)
+    monkeypatch.setitem(sys.modules, "p2pledger.service.database.sql.postgres", None)
     with pytest.raises(ConfigError, match=r"needs the library psycopg.*\[postgres\]"):
         Store(Location(tmp_path / "own.db", Server(URL, "usual")), KEYS)

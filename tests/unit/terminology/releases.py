@@ -4,7 +4,7 @@ import csv
 import io
 from zipfile import ZIP_DEFLATED, ZipFile
 
-from p2pledger.fhir.check_digits import is_loinc_code, is_snomed_id
+from p2pledger.health.fhir.check_digits import is_loinc_code, is_snomed_id
 
 IS_A, FULL_NAME, SYNONYM = "116680003", "900000000000003001", "900000000000013009"
 MENTAL, DEMENTIA, NICOTINE = "74732009", "52448006", "56294008"

@@ -8,8 +8,8 @@ from click.testing import CliRunner
 
 from p2pledger.cli.records.labels import labels as command
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.code_systems import LOINC, NDC, RXNORM, SNOMED
-from p2pledger.fhir.code_tables import judge, look_up
+from p2pledger.health.fhir.code_systems import LOINC, NDC, RXNORM, SNOMED
+from p2pledger.health.fhir.code_tables import judge, look_up
 from p2pledger.primitives.errors import InvalidInput
 from tests.unit.terminology import releases
 from tests.unit.terminology.releases import DEMENTIA, FULL_NAME, IS_A, MENTAL, NICOTINE, SYNONYM, loinc_code, sctid

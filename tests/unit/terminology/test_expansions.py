@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from p2pledger.fhir.code_systems import LOINC, SNOMED
+from p2pledger.custodian.terminology.expansions import ExpansionFailed, TerminologyServer
+from p2pledger.custodian.terminology.from_server import derive_from_server
+from p2pledger.custodian.terminology.roots import Roots
+from p2pledger.health.fhir.code_systems import LOINC, SNOMED
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.terminology.expansions import ExpansionFailed, TerminologyServer
-from p2pledger.terminology.from_server import derive_from_server
-from p2pledger.terminology.roots import Roots
 from tests.unit.terminology.releases import DEMENTIA, MENTAL
 
 CODES = [str(number) for number in range(2_500)]

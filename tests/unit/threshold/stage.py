@@ -7,17 +7,17 @@ from functools import cache
 from msgspec.structs import replace as changed
 
 from p2pledger.chain.validators import faults
+from p2pledger.health.threshold import dkg
+from p2pledger.health.threshold.capsule import Label
+from p2pledger.health.threshold.dkg import Ceremony, CeremonyId, Deal, Phase
+from p2pledger.health.threshold.encryption import BoxSecret
+from p2pledger.health.threshold.group import Random
+from p2pledger.health.threshold.key_release import AccessContext, KeyRelease, ShareHolder
+from p2pledger.health.threshold.long_term import LongTerm, LongTermHolder, ThresholdKey
+from p2pledger.health.threshold.one_time import OneTime, OneTimeHolder
+from p2pledger.health.threshold.participant import Participant, seeded
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import ChainId, Millis
-from p2pledger.threshold import dkg
-from p2pledger.threshold.capsule import Label
-from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Phase
-from p2pledger.threshold.encryption import BoxSecret
-from p2pledger.threshold.group import Random
-from p2pledger.threshold.key_release import AccessContext, KeyRelease, ShareHolder
-from p2pledger.threshold.long_term import LongTerm, LongTermHolder, ThresholdKey
-from p2pledger.threshold.one_time import OneTime, OneTimeHolder
-from p2pledger.threshold.participant import Participant, seeded
 
 CHAIN = ChainId(sha256(b"a chain"))
 SIZES = (4, 5, 7)

@@ -3,19 +3,19 @@
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.health.threshold import capsule, dkg, group, proofs, reshare, shamir
+from p2pledger.health.threshold.capsule import CAPSULE_BYTES_MAX, Capsule, Label
+from p2pledger.health.threshold.dkg import Deal, Phase
+from p2pledger.health.threshold.encryption import BoxSecret, seal
+from p2pledger.health.threshold.group import SECOND_GENERATOR, base_times, random_scalar, times
+from p2pledger.health.threshold.key_release import AccessContext, share_context
+from p2pledger.health.threshold.long_term import ReleasedShare
+from p2pledger.health.threshold.one_time import OneTime
+from p2pledger.health.threshold.proofs import prove_equal_logs
+from p2pledger.health.threshold.shamir import Polynomial
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
-from p2pledger.threshold import capsule, dkg, group, proofs, reshare, shamir
-from p2pledger.threshold.capsule import CAPSULE_BYTES_MAX, Capsule, Label
-from p2pledger.threshold.dkg import Deal, Phase
-from p2pledger.threshold.encryption import BoxSecret, seal
-from p2pledger.threshold.group import SECOND_GENERATOR, base_times, random_scalar, times
-from p2pledger.threshold.key_release import AccessContext, share_context
-from p2pledger.threshold.long_term import ReleasedShare
-from p2pledger.threshold.one_time import OneTime
-from p2pledger.threshold.proofs import prove_equal_logs
-from p2pledger.threshold.shamir import Polynomial
 from tests.attack import Without
 from tests.unit.threshold.stage import (
     ACCESS,

@@ -9,11 +9,11 @@ from types import FrameType
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.health.threshold.encryption import BoxSecret, Sealer, seal
+from p2pledger.health.threshold.group import base_times, public_scalar
+from p2pledger.health.threshold.key_release import share_context
+from p2pledger.health.threshold.long_term import ReleasedShare
 from p2pledger.primitives.codec import decode, encode
-from p2pledger.threshold.encryption import BoxSecret, Sealer, seal
-from p2pledger.threshold.group import base_times, public_scalar
-from p2pledger.threshold.key_release import share_context
-from p2pledger.threshold.long_term import ReleasedShare
 from tests.unit.threshold.stage import ACCESS, CONTENT_KEY, LABEL, READER, long_term, random_of
 
 pytestmark = pytest.mark.slow

@@ -8,15 +8,15 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from p2pledger.chain.validators import faults
+from p2pledger.health.threshold import dkg
+from p2pledger.health.threshold.dkg import Ceremony, CeremonyId, Deal, Phase, SealedShare
+from p2pledger.health.threshold.group import base_times
+from p2pledger.health.threshold.participant import Participant
+from p2pledger.health.threshold.shamir import combine, public_share
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
-from p2pledger.threshold import dkg
-from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Phase, SealedShare
-from p2pledger.threshold.group import base_times
-from p2pledger.threshold.participant import Participant
-from p2pledger.threshold.shamir import combine, public_share
 from tests.unit.threshold.stage import CHAIN, SIZES, Table, finished, seats, spoiled_box, table
 
 

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from p2pledger.health.threshold import group
+from p2pledger.health.threshold.group import as_point, as_point_times, as_scalar, base_times, public_scalar, scalar_from
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.threshold import group
-from p2pledger.threshold.group import as_point, as_point_times, as_scalar, base_times, public_scalar, scalar_from
 
 ORDER = 2**252 + 27742317777372353535851937790883648493
 P = 2**255 - 19

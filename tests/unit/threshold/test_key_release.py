@@ -6,12 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.validators import faults
+from p2pledger.health.threshold.capsule import CAPSULE_BYTES_MAX, Capsule, Label
+from p2pledger.health.threshold.encryption import BoxSecret, Sealer, seal
+from p2pledger.health.threshold.key_release import AccessContext, TooFewShares
+from p2pledger.health.threshold.one_time import OneTime
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.threshold.capsule import CAPSULE_BYTES_MAX, Capsule, Label
-from p2pledger.threshold.encryption import BoxSecret, Sealer, seal
-from p2pledger.threshold.key_release import AccessContext, TooFewShares
-from p2pledger.threshold.one_time import OneTime
 from tests.unit.threshold.stage import (
     ACCESS,
     BACK_ENDS,

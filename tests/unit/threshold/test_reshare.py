@@ -5,13 +5,13 @@ from itertools import combinations
 import pytest
 
 from p2pledger.chain.validators import faults
+from p2pledger.health.threshold import dkg
+from p2pledger.health.threshold.dkg import Phase
+from p2pledger.health.threshold.group import base_times
+from p2pledger.health.threshold.key_release import TooFewShares
+from p2pledger.health.threshold.long_term import LongTerm
+from p2pledger.health.threshold.shamir import combine
 from p2pledger.primitives.errors import Code, Refused
-from p2pledger.threshold import dkg
-from p2pledger.threshold.dkg import Phase
-from p2pledger.threshold.group import base_times
-from p2pledger.threshold.key_release import TooFewShares
-from p2pledger.threshold.long_term import LongTerm
-from p2pledger.threshold.shamir import combine
 from tests.unit.threshold.stage import (
     ACCESS,
     CONTENT_KEY,

@@ -6,10 +6,10 @@ from itertools import permutations
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.health.threshold.group import base_times
+from p2pledger.health.threshold.ring import RingSignature, check_ring, ring_sign, secret_scalar
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.threshold.group import base_times
-from p2pledger.threshold.ring import RingSignature, check_ring, ring_sign, secret_scalar
 
 KEYS = [SigningKey(bytes([i]) * 32) for i in range(1, 6)]
 RING = [key.public for key in KEYS]

@@ -6,9 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.threshold.group import as_scalar, base_times, divide, multiply, random_scalar, subtract, times
-from p2pledger.threshold.shamir import (
+from p2pledger.health.threshold.group import as_scalar, base_times, divide, multiply, random_scalar, subtract, times
+from p2pledger.health.threshold.shamir import (
     Polynomial,
     check_commitments,
     check_share,
@@ -17,6 +16,7 @@ from p2pledger.threshold.shamir import (
     lagrange,
     public_share,
 )
+from p2pledger.primitives.errors import InvalidInput, ProofError
 from tests.unit.threshold.stage import random_of
 
 RANDOM = random_of("sharing")

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from p2pledger.applications.trials.rows import Row, read_rows_of
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.trials.rows import Row, read_rows_of
 
 
 def rows(folder: Path, data: str | bytes, participant: str | None = None) -> list[Row]:

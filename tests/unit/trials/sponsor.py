@@ -5,14 +5,14 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+from p2pledger.applications.trials.design import DesignVersion, read_design
+from p2pledger.applications.trials.history import StudyEvidence, _keys, write_history
+from p2pledger.applications.trials.rows import Row
+from p2pledger.applications.trials.study_folder import AnalysisSummary, StudyFolder
 from p2pledger.health import state_keys
 from p2pledger.health.trials import AnalysisRun, DataCut, StudyAdvance, StudyAmend, StudyRegister, study_of
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
-from p2pledger.trials.design import DesignVersion, read_design
-from p2pledger.trials.history import StudyEvidence, _keys, write_history
-from p2pledger.trials.rows import Row
-from p2pledger.trials.study_folder import AnalysisSummary, StudyFolder
 from tests.unit.client.chain import Chain
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.world import BERG

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.trials.equivalence import means_the_same
+from p2pledger.applications.trials.equivalence import means_the_same
 
 
 @pytest.mark.parametrize(

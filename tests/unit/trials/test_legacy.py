@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from p2pledger.applications.trials.exports.legacy import DATASET_GAPS, ODM_GAPS
+from p2pledger.applications.trials.study_folder import StudyFolder
+from p2pledger.applications.trials.verification import StudyOriginals, StudyVerdict, verify_study
 from p2pledger.cli.applications.trial import trial
 from p2pledger.primitives.errors import ProofError
-from p2pledger.trials.exports.legacy import DATASET_GAPS, ODM_GAPS
-from p2pledger.trials.study_folder import StudyFolder
-from p2pledger.trials.verification import StudyOriginals, StudyVerdict, verify_study
 from tests.unit.trials.sponsor import PAIN, SLEEP, report
 
 

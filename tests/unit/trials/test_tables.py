@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from p2pledger.applications.trials import rows as rows_module
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.trials import rows as rows_module
 from tests.unit.trials.exports import committed, is_noticed, rows
 
 REDCAP = 'record_id,redcap_event_name,note\nP1,visit_1,"two\nlines, a comma"\nP2,visit_1,\n'

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
+from p2pledger.applications.trials.design import DesignVersion, document_hash, read_design
+from p2pledger.applications.trials.report_check import read_report, switches
+from p2pledger.applications.trials.row_proofs import write_row_proofs
+from p2pledger.applications.trials.rows import Row, read_rows_of
+from p2pledger.applications.trials.study_folder import StudyFolder, code_hash
+from p2pledger.applications.trials.verification import StudyOriginals, StudyVerdict, verify_study
 from p2pledger.health.trials import DataCut
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.trials.design import DesignVersion, document_hash, read_design
-from p2pledger.trials.report_check import read_report, switches
-from p2pledger.trials.row_proofs import write_row_proofs
-from p2pledger.trials.rows import Row, read_rows_of
-from p2pledger.trials.study_folder import StudyFolder, code_hash
-from p2pledger.trials.verification import StudyOriginals, StudyVerdict, verify_study
 from tests.unit.trials.sponsor import FALLS, PAIN, SLEEP, STUDY, Sponsor, report
 
 pytestmark = pytest.mark.slow

@@ -13,12 +13,12 @@ import trio
 from p2pledger.network.port import ClientSettings
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.copies import Copies
-from p2pledger.vault.objects import DirectoryStore, ObjectStore
-from p2pledger.vault.replicas import Replicas
-from p2pledger.vault.service import SETTINGS, Caller, vault_port
-from p2pledger.vault.wire import Answer, Question
+from p2pledger.records.objects.copies import Copies
+from p2pledger.records.objects.objects import DirectoryStore, ObjectStore
+from p2pledger.records.objects.replicas import Replicas
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.service import SETTINGS, Caller, vault_port
+from p2pledger.records.wire.wire import Answer, Question
 from tests.network.stage import CHAIN, HOST, Member, member
 
 NAMES = ("Berg", "Tal", "See")

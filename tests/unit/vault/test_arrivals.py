@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.vault.arrivals import FOLLOWED_MAX, FileLog, NumberedLog
+from p2pledger.records.objects.arrivals import FOLLOWED_MAX, FileLog, NumberedLog
 
 BATCH = bytes(range(16))
 RECORDED_LINE = b"000102030405060708090a0b0c0d0e0f 1798557782000000000 1798557783000000000\n"

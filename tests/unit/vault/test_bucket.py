@@ -9,8 +9,8 @@ import pytest
 
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, StoreError
-from p2pledger.vault import bucket
-from p2pledger.vault.bucket import BucketStore
+from p2pledger.records.objects import bucket
+from p2pledger.records.objects.bucket import BucketStore
 from tests.s3 import BUCKET, S3, serving
 
 pytestmark = pytest.mark.slow

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.home import batch_sync
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, StoreError
+from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.vault import Vault
-from p2pledger.storage import batch_sync
-from p2pledger.vault.objects import DirectoryStore
 from tests.unit.vault.stage import break_disk
 
 DATA = b"a sealed record" * 1000
@@ -24,7 +24,7 @@ KILLED = """
 import os, signal, sys
 from pathlib import Path
 from p2pledger.primitives.crypto import sha256
-from p2pledger.vault.objects import DirectoryStore
+from p2pledger.records.objects.objects import DirectoryStore
 
 store, steps, left = DirectoryStore(Path(sys.argv[1])), int(sys.argv[2]), [0]
 

@@ -12,11 +12,11 @@ from p2pledger.network.connection import AccountSessionsFull
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, NodeId
-from p2pledger.vault import service
-from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import CONNECTIONS_MAX, VaultConnectionPool
-from p2pledger.vault.service import SETTINGS, VAULT, Caller, settings_for, vault_port
-from p2pledger.vault.wire import QUESTION, Answer, GetObject, ObjectReply, Question
+from p2pledger.records.wire import service
+from p2pledger.records.wire.connection import VaultAddress
+from p2pledger.records.wire.links import CONNECTIONS_MAX, VaultConnectionPool
+from p2pledger.records.wire.service import SETTINGS, VAULT, Caller, settings_for, vault_port
+from p2pledger.records.wire.wire import QUESTION, Answer, GetObject, ObjectReply, Question
 from tests.network.stage import CHAIN, HOST, PATIENCE_S, member
 
 TAL = member("Tal")

@@ -7,10 +7,10 @@ import pytest
 
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError, Unavailable
-from p2pledger.vault import objects
-from p2pledger.vault.connection import open_vault
-from p2pledger.vault.objects import DirectoryStore
-from p2pledger.vault.wire import GetObject, ObjectReply
+from p2pledger.records.objects import objects
+from p2pledger.records.objects.objects import DirectoryStore
+from p2pledger.records.wire.connection import open_vault
+from p2pledger.records.wire.wire import GetObject, ObjectReply
 from tests.attack import Without
 from tests.network.stage import CHAIN, member
 from tests.unit.vault.stage import NAMES, Holder, break_disk, organisation, replicas

@@ -12,9 +12,9 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import NodeId
-from p2pledger.vault.connection import VaultAddress, VaultConnection, open_vault
-from p2pledger.vault.service import SETTINGS
-from p2pledger.vault.wire import (
+from p2pledger.records.wire.connection import VaultAddress, VaultConnection, open_vault
+from p2pledger.records.wire.service import SETTINGS
+from p2pledger.records.wire.wire import (
     MEMBER_FRAME_BYTES_MAX,
     READER_FRAME_BYTES_MAX,
     Done,
@@ -93,7 +93,7 @@ async def test_a_question_that_is_too_long_ends_the_session(tal: Holder) -> None
 
 def _refused(body: bytes) -> Rejected:
     from p2pledger.primitives.codec import decode
-    from p2pledger.vault.wire import ANSWER, Failed
+    from p2pledger.records.wire.wire import ANSWER, Failed
 
     failed = decode(ANSWER, body, 4096)
     assert isinstance(failed, Failed)
@@ -161,7 +161,7 @@ async def test_seats_are_shared(tal: Holder) -> None:
 
 
 async def test_names_come_in_pages(tal: Holder, monkeypatch: pytest.MonkeyPatch) -> None:
-    from p2pledger.vault import copies
+    from p2pledger.records.objects import copies
 
     monkeypatch.setattr(copies, "NAMES_MAX", 3)
     async with tal.up() as address, open_vault(address, OWNER.key, CHAIN) as connection:

@@ -8,8 +8,8 @@ import pytest
 
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import ConfigError, StoreError
-from p2pledger.vault.objects import DirectoryStore
-from p2pledger.vault.volumes import open_store
+from p2pledger.records.objects.objects import DirectoryStore
+from p2pledger.records.objects.volumes import open_store
 
 DATA, BATCH = b"a sealed record", bytes(16)
 NAME = sha256(DATA)

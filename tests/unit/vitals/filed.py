@@ -7,10 +7,10 @@ from io import BytesIO
 
 from fhir.resources.R4B.observation import Observation
 
-from p2pledger.vitals.collector import Collector
-from p2pledger.vitals.minutes import new_minute
-from p2pledger.vitals.observations import observations, proven_minutes
-from p2pledger.vitals.samples import read_file
+from p2pledger.applications.vitals.collector import Collector
+from p2pledger.applications.vitals.minutes import new_minute
+from p2pledger.applications.vitals.observations import observations, proven_minutes
+from p2pledger.applications.vitals.samples import read_file
 
 HEADER = "device,code,unit,time,value\n"
 

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.applications.vitals.collector import CLOCK_MS_MAX, LATE_MS, MISSING_MAX, STREAMS_MAX, Collector
+from p2pledger.applications.vitals.samples import LINE_BYTES_MAX, Sample, read_csv, read_line
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vitals.collector import CLOCK_MS_MAX, LATE_MS, MISSING_MAX, STREAMS_MAX, Collector
-from p2pledger.vitals.samples import LINE_BYTES_MAX, Sample, read_csv, read_line
 
 START = 1_790_000_000_000
 
@@ -69,7 +69,7 @@ def test_only_an_identical_sample_is_a_repetition() -> None:
 
 
 def test_streams_beyond_the_limit_keep_their_samples(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("p2pledger.vitals.collector.STREAMS_MAX", 2)
+    monkeypatch.setattr("p2pledger.applications.vitals.collector.STREAMS_MAX", 2)
     collector = collected(*(Sample(f"bed-{bed}", "x", "", START, 1) for bed in range(5)))
     assert len(collector.close(START)) == 5
     assert len(collector.fell_silent(START + 61_000)) == 2

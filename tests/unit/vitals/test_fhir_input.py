@@ -6,9 +6,9 @@ from decimal import Decimal
 
 import pytest
 
+from p2pledger.applications.vitals.minutes import leaf_of
+from p2pledger.applications.vitals.samples import read_line
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vitals.minutes import leaf_of
-from p2pledger.vitals.samples import read_line
 from tests.unit.vitals.filed import at, records_of, samples_in, streams_of
 from tests.unit.vitals.test_minutes import folder_in
 

@@ -5,8 +5,8 @@ from io import BytesIO
 
 import pytest
 
+from p2pledger.applications.vitals.samples import Sample, read_file
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vitals.samples import Sample, read_file
 
 TIME = "1970-01-01T00:00:01Z"
 FORMS = [

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.applications.vitals.anchors import SampleProof, check_proof, prove
+from p2pledger.applications.vitals.beds import Unfiled, read_stays, unused_columns
+from p2pledger.applications.vitals.exports import take_exports
+from p2pledger.applications.vitals.filing import VitalsFiling
+from p2pledger.applications.vitals.minutes import decode_any_release
+from p2pledger.applications.vitals.observations import ProvenMinute, minutes_in
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vitals.anchors import SampleProof, check_proof, prove
-from p2pledger.vitals.beds import Unfiled, read_stays, unused_columns
-from p2pledger.vitals.exports import take_exports
-from p2pledger.vitals.filing import VitalsFiling
-from p2pledger.vitals.minutes import decode_any_release
-from p2pledger.vitals.observations import ProvenMinute, minutes_in
 from tests.unit.client.chain import Chain
 from tests.unit.vitals.filed import HEADER, at, samples_in, valid
 from tests.unit.vitals.test_collector import START
@@ -109,7 +109,7 @@ def test_the_unused_columns_of_a_bed_list_are_named():
 
 
 def test_a_long_export_becomes_several_anchors_unless_a_line_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr("p2pledger.vitals.exports.ANCHOR_WEIGHT_MAX", 2)
+    monkeypatch.setattr("p2pledger.applications.vitals.exports.ANCHOR_WEIGHT_MAX", 2)
     export = rows(*(f"08:00:0{second}" for second in range(5)))
     for bad, reason in ((rows("25:00:00"), "export-1, line 2"), (HEADER, "no sample in export-1")):
         with pytest.raises(InvalidInput, match=reason):

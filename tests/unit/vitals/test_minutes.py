@@ -7,15 +7,15 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.applications.vitals.anchors import SampleProof, check_proof, prove
+from p2pledger.applications.vitals.beds import read_stays, whose
+from p2pledger.applications.vitals.collector import Collector
+from p2pledger.applications.vitals.minutes import GatewayFolder
+from p2pledger.applications.vitals.observations import ProvenMinute, minutes_in, observations, proven_minutes
+from p2pledger.applications.vitals.samples import Sample
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, ProofError
-from p2pledger.vitals.anchors import SampleProof, check_proof, prove
-from p2pledger.vitals.beds import read_stays, whose
-from p2pledger.vitals.collector import Collector
-from p2pledger.vitals.minutes import GatewayFolder
-from p2pledger.vitals.observations import ProvenMinute, minutes_in, observations, proven_minutes
-from p2pledger.vitals.samples import Sample
 from tests.unit.client.chain import Chain
 from tests.unit.health.world import BERG
 from tests.unit.vitals.test_collector import START, peer_activity

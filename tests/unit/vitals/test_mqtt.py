@@ -2,8 +2,8 @@
 
 import pytest
 
+from p2pledger.applications.vitals.mqtt import broker_at
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vitals.mqtt import broker_at
 
 
 def test_an_address_names_user_and_topic() -> None:

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from p2pledger.applications.vitals.minutes import leaf_of
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.vitals.minutes import leaf_of
 from tests.unit.vitals.filed import HEADER, at, records_of, samples_in, streams_of
 
 TIME = "2026-03-01T08:00:00Z"

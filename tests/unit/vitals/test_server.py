@@ -8,9 +8,9 @@ import pytest
 import trio
 import trio.testing
 
-from p2pledger.vitals.samples import LINE_BYTES_MAX
-from p2pledger.vitals.senders import AllowedSenders
-from p2pledger.vitals.server import VitalsService
+from p2pledger.applications.vitals.samples import LINE_BYTES_MAX
+from p2pledger.applications.vitals.senders import AllowedSenders
+from p2pledger.applications.vitals.server import VitalsService
 from tests.unit.vitals.test_collector import START
 from tests.unit.vitals.test_minutes import folder_in
 

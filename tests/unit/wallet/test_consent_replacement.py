@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.sensitivity import SENSITIVE
 from p2pledger.health.consent.contracts import Consent, ConsentGrant
+from p2pledger.health.fhir.sensitivity import SENSITIVE
 from p2pledger.primitives.ids import Height
 from p2pledger.records.consent_documents import ConsentingPatient, grant_of_document
 from p2pledger.records.consent_names import Names

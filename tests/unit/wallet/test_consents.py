@@ -6,7 +6,6 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.audit import words
 from p2pledger.chain.receipt import executed
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.health.consent.contracts import ActorOpening, ConsentRevoked, role_handle
@@ -18,6 +17,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import Height, TransactionId
+from p2pledger.records.audit import words
 from p2pledger.records.manifest import compartments_of
 from p2pledger.wallet.consents import (
     Compartment,

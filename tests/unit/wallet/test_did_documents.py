@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from p2pledger.health.identity.did import Did
 from p2pledger.health.identity.directory import KeyRotate, Organisation
 from p2pledger.health.identity.stolen_keys import KeyRevoke
-from p2pledger.health_wire.api import GetState, Reply, Request
+from p2pledger.health.wire.api import GetState, Reply, Request
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.wallet.did_documents import resolve

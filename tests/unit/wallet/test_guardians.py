@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from p2pledger.health.identity.guardian_state import RecoveryFinalize
 from p2pledger.health.key_release import policy, recovery_release
 from p2pledger.health.key_release.policy import ReleaseClock
+from p2pledger.health.threshold.dkg import CeremonyId
+from p2pledger.health.threshold.key_release import TooFewShares
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId
-from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.wallet import guardians, recoveries
 from p2pledger.wallet.guardians import Acceptance, GuardianApproval, GuardianCard, Invitation, RecoveryRequest
 from p2pledger.wallet.keyring import PersonKeys, Wallet, create_wallet

@@ -7,7 +7,7 @@ import pytest
 
 from p2pledger.client.ledger import AccountRole, LedgerClient
 from p2pledger.health.identity.membership import OrganisationSuspend
-from p2pledger.health_wire.api import AccountReply, GetAccount, Reply, Request
+from p2pledger.health.wire.api import AccountReply, GetAccount, Reply, Request
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
 from p2pledger.primitives.ids import Nonce

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from p2pledger.client.encryption import seal_to
+from p2pledger.home import files
 from p2pledger.primitives.errors import ConfigError, InvalidInput
-from p2pledger.storage import files
 from p2pledger.wallet import passphrase
 from p2pledger.wallet.keyfiles import create_key
 from p2pledger.wallet.keyring import FORMER_MAX, Wallet, WalletFile, create_wallet, open_wallet

@@ -1,6 +1,6 @@
 /**
  * Recognise the records that must be known before any treatment: alerts, directives, implants and pregnancy.
- * As in p2pledger/fhir/clinical/alerts.py.
+ * As in p2pledger/health/fhir/clinical/alerts.py.
  */
 
 import type {

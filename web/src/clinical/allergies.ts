@@ -1,4 +1,4 @@
-/** Describe allergies, and find the records that contradict each other. As in p2pledger/fhir/clinical/allergies.py. */
+/** Describe allergies, and find the records that contradict each other. As in p2pledger/health/fhir/clinical/allergies.py. */
 
 import type { AllergyIntolerance, AllergyIntoleranceReaction } from 'fhir/r4'
 import { hasCode, matches } from './codes'

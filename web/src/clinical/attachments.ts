@@ -28,7 +28,7 @@ async function binaryAt({ source, record }: Entry, attachment: Json): Promise<So
   return file && !isFromAnotherServer(file, url, record) ? file : null
 }
 
-/** Fetch the parts in which a vault keeps a large file (p2pledger/fhir/file_contents.py). Null stands for a missing one. */
+/** Fetch the parts in which a vault keeps a large file (p2pledger/health/fhir/file_contents.py). Null stands for a missing one. */
 async function partsOf(source: Source, binary: Json): Promise<(SourceRecord | null)[]> {
   const parts: (SourceRecord | null)[] = []
   for (const one of listOf(binary?._data?.extension)) {

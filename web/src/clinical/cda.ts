@@ -34,7 +34,7 @@ export interface CdaDocument {
   sections: CdaSection[]
   /** The file that an unstructured document embeds. Null if it has none, or only points to one. */
   file: Content | null
-  /** Whether coded entries were there to label it by (p2pledger/fhir/file_contents.py). */
+  /** Whether coded entries were there to label it by (p2pledger/health/fhir/file_contents.py). */
   isExamined: boolean
 }
 

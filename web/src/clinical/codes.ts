@@ -1,4 +1,4 @@
-/** The codes and words that the clinical rules recognise. They are copied from p2pledger/fhir/clinical/codes.py. */
+/** The codes and words that the clinical rules recognise. They are copied from p2pledger/health/fhir/clinical/codes.py. */
 
 import type { CodeableConcept } from 'fhir/r4'
 import tables from './codes.json'

@@ -1,4 +1,4 @@
-/** Work out when a course of treatment ends. As in p2pledger/fhir/clinical/courses.py. */
+/** Work out when a course of treatment ends. As in p2pledger/health/fhir/clinical/courses.py. */
 
 import type { Dosage, MedicationRequest, MedicationStatement, Quantity, TimingRepeat } from 'fhir/r4'
 import { DAY_MS } from '../words'

@@ -1,5 +1,5 @@
 /**
- * Read the sections of a CDA or FHIR document. As in p2pledger/fhir/clinical/document_sections.py.
+ * Read the sections of a CDA or FHIR document. As in p2pledger/health/fhir/clinical/document_sections.py.
  *
  * A CDA section is quoted, and never converted: several vendors mark every coded medicine as completed, taken or not.
  */

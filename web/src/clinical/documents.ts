@@ -1,6 +1,6 @@
 /**
  * Choose the documents whose allergies, medicines and problems the summary quotes, and what it quotes from them.
- * As in p2pledger/fhir/clinical/documents.py. `document-sections.ts` reads them.
+ * As in p2pledger/health/fhir/clinical/documents.py. `document-sections.ts` reads them.
  */
 
 import type { Attachment, CodeableConcept } from 'fhir/r4'

@@ -1,5 +1,5 @@
 /**
- * Name a drug, and recognise records of one drug. As in p2pledger/fhir/clinical/drug_names.py.
+ * Name a drug, and recognise records of one drug. As in p2pledger/health/fhir/clinical/drug_names.py.
  *
  * There is no drug dictionary: a brand and its generic name are the same only if some record has both, or a common code.
  */

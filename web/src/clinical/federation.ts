@@ -1,4 +1,4 @@
-/** Search a gateway as if it were a FHIR server, for a reader who signs each access (p2pledger/http/federation_wire.py). */
+/** Search a gateway as if it were a FHIR server, for a reader who signs each access (p2pledger/service/http/federation_wire.py). */
 
 import { type Bytes, fail, random } from '../core/bytes'
 import { type Value, unpack } from '../core/codec'
@@ -7,7 +7,7 @@ import { bytes, row, text } from '../core/rows'
 import { SHARED_TYPES } from '../core/wire/shared-types'
 import type { Answer, Get } from './gateway'
 
-/** The fields of an AskChart of p2pledger/http/federation_wire.py. */
+/** The fields of an AskChart of p2pledger/service/http/federation_wire.py. */
 interface Search {
   types: string[]
   parameters: [string, string][]

@@ -1,6 +1,6 @@
 /**
  * Describe prescriptions and statements, and reconcile those of all hospitals into one row for each drug.
- * Disagreements are shown, and never resolved. As in p2pledger/fhir/clinical/medicines.py.
+ * Disagreements are shown, and never resolved. As in p2pledger/health/fhir/clinical/medicines.py.
  */
 
 import type { Dosage, Medication, MedicationAdministration, MedicationDispense } from 'fhir/r4'

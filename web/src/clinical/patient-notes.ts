@@ -1,4 +1,4 @@
-/** Records that the patient or her proxy has written (p2pledger/custodian/service/patient_notes.py). */
+/** Records that the patient or her proxy has written (p2pledger/custodian/patient_rights/notes.py). */
 
 import type { FhirResource } from 'fhir/r4'
 import { type Bytes, unhex } from '../core/bytes'

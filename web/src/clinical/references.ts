@@ -20,7 +20,7 @@ type Target<Type> = Extract<FhirResource, { resourceType: Type }>
 const LITERAL = /(?:^|\/)([A-Z][A-Za-z]+\/[^/?]+)(?:\/_history\/[^/]+)?$/
 const nameOf = (type: string, { system = '', value }: Identifier) => `${type}?${system}|${value}`
 
-/** As `may_be_same_source` in p2pledger/fhir/identity.py. "from X" says where a record was made, not who gave its id. */
+/** As `may_be_same_source` in p2pledger/health/fhir/identity.py. "from X" says where a record was made, not who gave its id. */
 function mayBeSame(server: string, other: string): boolean {
   return !server || !other || server.startsWith('from ') !== other.startsWith('from ')
 }

@@ -3,7 +3,7 @@
 import type { FhirResource } from 'fhir/r4'
 
 export interface Selector {
-  /** Classes of p2pledger/fhir/compartments.py. */
+  /** Classes of p2pledger/health/fhir/compartments.py. */
   classes: readonly string[]
   /** FHIR resource types. Without any, all types of the classes. */
   types?: readonly string[]
@@ -13,7 +13,7 @@ export interface Selector {
   isEssential?: boolean
   /**
    * Set for a section that only loads records of other sections early, whatever their age. A vault knows it by this name
-   * (p2pledger/vault/summary_wire.py), and `classes` are those in which the records are looked for.
+   * (p2pledger/records/wire/summary_wire.py), and `classes` are those in which the records are looked for.
    */
   priority?: 'alert' | 'latest'
 }

@@ -1,4 +1,4 @@
-/** Group observations into series, and find the latest values of each. As in p2pledger/fhir/clinical/results.py. */
+/** Group observations into series, and find the latest values of each. As in p2pledger/health/fhir/clinical/results.py. */
 
 import type { Observation } from 'fhir/r4'
 import { DAY_MS } from '../words'

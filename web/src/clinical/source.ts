@@ -4,7 +4,7 @@ import { type Bytes, hex } from '../core/bytes'
 import { type OwnRecord } from '../core/records'
 import { type Section } from './sections'
 
-/** Only with `full` does an empty section mean that nothing is recorded (p2pledger/vault/summary_wire.py). */
+/** Only with `full` does an empty section mean that nothing is recorded (p2pledger/records/wire/summary_wire.py). */
 export type Coverage = 'full' | 'limited' | 'none'
 
 export interface SourceRecord {
@@ -52,7 +52,7 @@ export interface Source {
 
 /** Return the base URL in an absolute reference such as `https://host/fhir/Binary/7`. */
 export const serverOf = (reference = ''): string | undefined => /^(https?:\/\/.+)\/[^/]+\/[^/]+$/i.exec(reference.replace(/\/_history\/.*/, ''))?.[1]
-/** Write a server's address as vaults do (p2pledger/fhir/identity.py). */
+/** Write a server's address as vaults do (p2pledger/health/fhir/identity.py). */
 export const plainServer = (address: string): string => address.replace(/^https?:\/\/([^/]+)/i, (_, host: string) => host.toLowerCase())
 /** Return the server that gave a record its id, or an empty text if that is unknown. */
 export const originServerOf = ({ server, stored }: SourceRecord): string => (server === undefined ? (stored?.origin?.server ?? '') : plainServer(server))

@@ -1,5 +1,5 @@
 /**
- * Decide whether a record still applies. As in p2pledger/fhir/clinical/status.py.
+ * Decide whether a record still applies. As in p2pledger/health/fhir/clinical/status.py.
  *
  * Only a known status ends a record. With a missing or unknown one, it stays in sight and is labelled.
  */

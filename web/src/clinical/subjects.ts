@@ -1,4 +1,4 @@
-/** Find out whether a record in the patient's chart is about somebody else. As in p2pledger/fhir/clinical/results.py. */
+/** Find out whether a record in the patient's chart is about somebody else. As in p2pledger/health/fhir/clinical/results.py. */
 
 import type { FhirResource, Reference } from 'fhir/r4'
 import { conceptText, joinTexts, listOf } from './fhir'

@@ -1,4 +1,4 @@
-/** The sentences of an open chart, from p2pledger/i18n. They are one download, and the access log does not wait for it. */
+/** The sentences of an open chart, from p2pledger/health/i18n. They are one download, and the access log does not wait for it. */
 
 import { language } from '../language'
 import { loaders } from '../words/clinical'

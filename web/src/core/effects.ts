@@ -1,4 +1,4 @@
-/** What a patient asks her hospital about the effect of her consents (p2pledger/vault/effects_wire.py). No answer is proven. */
+/** What a patient asks her hospital about the effect of her consents (p2pledger/records/wire/effects_wire.py). No answer is proven. */
 
 import { type Permission } from './affairs'
 import { type Bytes, demand, equal, hex } from './bytes'

@@ -1,4 +1,4 @@
-/** Checks the records that a gateway showed under a lease against the hash in the proven log (p2pledger/audit/leases.py). */
+/** Checks the records that a gateway showed under a lease against the hash in the proven log (p2pledger/records/audit/leases.py). */
 
 import { equal } from './bytes'
 import { pack } from './codec'

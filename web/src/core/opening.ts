@@ -1,5 +1,5 @@
 /**
- * Opening what was sealed: with the shares of t validators (p2pledger/threshold), or with the patient's own box key
+ * Opening what was sealed: with the shares of t validators (p2pledger/health/threshold), or with the patient's own box key
  * (p2pledger/records/manifest.py).
  */
 

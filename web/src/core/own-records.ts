@@ -1,4 +1,4 @@
-/** Download a patient's own encrypted records from a vault in parts (p2pledger/vault/patient_wire.py, FetchOwnPart). */
+/** Download a patient's own encrypted records from a vault in parts (p2pledger/records/wire/patient_wire.py, FetchOwnPart). */
 
 import { type Bytes, demand, equal, hex, joined } from './bytes'
 import { type Value, unpack } from './codec'

@@ -1,4 +1,4 @@
-/** Log details, complaints and erasure letters at the custodian's vault (p2pledger/vault/privacy_wire.py). */
+/** Log details, complaints and erasure letters at the custodian's vault (p2pledger/records/wire/privacy_wire.py). */
 
 import { type Bytes, demand } from './bytes'
 import { type Line } from './log'

@@ -91,7 +91,7 @@ export const ENDINGS: Record<string, string> = {
 /** So many always fit one decision of the custodian. */
 export const ERASED_MAX = 256
 
-/** The ledger learns how many; the letter tells the custodian which (p2pledger/custodian/erasure.py). */
+/** The ledger learns how many; the letter tells the custodian which (p2pledger/custodian/erasure/steps.py). */
 export function askErasure(pid: Bytes, custodianBox: Bytes, records: readonly OwnRecord[]): { id: Bytes; operation: Value; letter: Bytes } {
   const [id, salt] = [random(16), random(32)]
   const refs = records.toSorted((a, b) => compare(a.batch, b.batch) || a.index - b.index).map((one) => [one.batch, one.index])

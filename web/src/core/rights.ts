@@ -1,4 +1,4 @@
-/** Notes and requests for corrections, at the vault of a patient's hospital (p2pledger/vault/rights_wire.py). */
+/** Notes and requests for corrections, at the vault of a patient's hospital (p2pledger/records/wire/rights_wire.py). */
 
 import { type Bytes, concat, demand, equal, fail, random, utf8 } from './bytes'
 import { pack, unpack } from './codec'

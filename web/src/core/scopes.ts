@@ -1,4 +1,4 @@
-/** The records that a vault access covers, verified against the log (p2pledger/custodian/service/access_scopes.py). */
+/** The records that a vault access covers, verified against the log (p2pledger/custodian/access_log/scopes.py). */
 
 import { type Bytes, concat, demand, equal, hex } from './bytes'
 import { pack } from './codec'

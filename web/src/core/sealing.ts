@@ -7,7 +7,7 @@ import { type Bytes, concat, random, unhex, utf8 } from './bytes'
 import { type Value, pack } from './codec'
 import { BASE, ORDER, asPoint, little, scalarBytes, wide, x25519 } from './crypto'
 
-/** `SECOND_GENERATOR` of p2pledger/threshold/group.py, which libsodium hashes to the curve. */
+/** `SECOND_GENERATOR` of p2pledger/health/threshold/group.py, which libsodium hashes to the curve. */
 const SECOND_GENERATOR = 'bd9f640c74de3e42d058d953bc2a239f7e33c13e89001f5c18e006b2831a5cb8'
 
 export function encrypt(key: Bytes, data: Bytes, context: Bytes): [nonce: Bytes, ciphertext: Bytes] {

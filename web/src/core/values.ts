@@ -1,4 +1,4 @@
-/** Values of one checkpoint with their proofs (p2pledger/health_wire/bulk_read_api.py), and their keys (health/state_keys.py). */
+/** Values of one checkpoint with their proofs (p2pledger/health/wire/bulk_read_api.py), and their keys (health/state_keys.py). */
 
 import { type Bytes, concat, demand, hex } from './bytes'
 import { type Value, unpack } from './codec'

@@ -1,4 +1,4 @@
-/** What a patient asks its custodian's vault (p2pledger/vault/patient_wire.py, office_wire.py). No answer is proven yet. */
+/** What a patient asks its custodian's vault (p2pledger/records/wire/patient_wire.py, office_wire.py). No answer is proven yet. */
 
 import { type Bytes, hex } from './bytes'
 import { type Value } from './codec'
@@ -22,7 +22,7 @@ export const handCard = (vault: VaultLine, card: string) => askVault(vault, enco
 
 export const fetchSlips = async (vault: VaultLine, pid: Bytes): Promise<string[]> => (await askVault(vault, encodeListSlips({ pid }), decodeSlipsReply)).slips
 
-/** What one request showed or stored, as the custodian says (p2pledger/vault/details_wire.py). */
+/** What one request showed or stored, as the custodian says (p2pledger/records/wire/details_wire.py). */
 export interface Detail { timeMs: number; isWrite: boolean; isCertain: boolean; organisation: Bytes; application: string; records: string[] }
 
 /** All of a patient's details, in the order in which the custodian has stored them. Throws TooMuch. */

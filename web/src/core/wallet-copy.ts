@@ -1,5 +1,5 @@
 /**
- * The copy of a wallet that a vault keeps for one passkey (p2pledger/vault/wallet_wire.py).
+ * The copy of a wallet that a vault keeps for one passkey (p2pledger/records/wire/wallet_wire.py).
  *
  * It holds entries of the browser's store. The wallet is one of them, and stays sealed to the passkey inside the copy.
  * Each entry has a revision, so that devices which share a passkey can merge their changes, and so that an old copy

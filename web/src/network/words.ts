@@ -1,4 +1,4 @@
-/** The sentences of the network page, from p2pledger/i18n/network. The patient's screens do not wait for them. */
+/** The sentences of the network page, from p2pledger/health/i18n/network. The patient's screens do not wait for them. */
 
 import { language } from '../language'
 import { loaders } from '../words/network'

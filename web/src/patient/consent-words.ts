@@ -1,4 +1,4 @@
-/** The sentences about restrictions, guardians, carers and signing in, from p2pledger/i18n. The access log does not wait for them. */
+/** The sentences about restrictions, guardians, carers and signing in, from p2pledger/health/i18n. The access log does not wait for them. */
 
 import { language } from '../language'
 import { loaders } from '../words/consents'

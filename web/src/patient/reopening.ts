@@ -1,6 +1,6 @@
 /**
  * The permissions that open what a hidden visit would close: an allergy that she keeps visible, or a merged record.
- * The chain closes all of that if she hides a visit in another (p2pledger/judge/merged_charts.py).
+ * The chain closes all of that if she hides a visit in another (p2pledger/records/judge/merged_charts.py).
  */
 
 import { type Permission } from '../core/affairs'

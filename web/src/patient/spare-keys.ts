@@ -1,6 +1,6 @@
 /**
  * The hospital's vault keeps the patient's decryption keys for that hospital, so that her records still open after a
- * lost phone (p2pledger/custodian/service/spare_keys.py).
+ * lost phone (p2pledger/custodian/wallet_recovery/spare_keys.py).
  */
 
 import { type Bytes, hex } from '../core/bytes'

@@ -5,7 +5,7 @@ import { words } from '../words'
 
 const { groups } = words.records
 export type Kind = keyof typeof groups
-/** Each class of p2pledger/fhir/compartments.py lies in one kind, so that a permission can name kinds. */
+/** Each class of p2pledger/health/fhir/compartments.py lies in one kind, so that a permission can name kinds. */
 const TYPES: Record<Exclude<Kind, 'other'>, string[]> = {
   personal: ['Patient', 'RelatedPerson'],
   allergies: ['AllergyIntolerance'],

@@ -1,4 +1,4 @@
-<!-- The records that may be one person, side by side (p2pledger/custodian/service/review_desk.py). -->
+<!-- The records that may be one person, side by side (p2pledger/custodian/patients/review_desk.py). -->
 <script lang="ts">
   import { dateText } from '../clinical/fhir'
   import { hex } from '../core/bytes'

@@ -25,7 +25,7 @@ export interface Asked {
   endsMs: number
   /** The body and the operations of each transaction that awaits this device's signature. */
   unsigned: [string, string][]
-  /** The requests to other members' gateways that await it: each a Cosigned of p2pledger/http/federation_wire.py. */
+  /** The requests to other members' gateways that await it: each a Cosigned of p2pledger/service/http/federation_wire.py. */
   questions: string[]
 }
 export interface Inbox { version: number; hasFreshFactor: boolean; requests: Asked[] }

@@ -11,7 +11,7 @@ import { type Reader, converse } from './conversation'
 import { type EmergencyNote, readNote } from './emergency-notes'
 import { told } from './words'
 
-/** `windows` are RecordWindows of p2pledger/vault/summary_wire.py. With `only`, no other records are requested. */
+/** `windows` are RecordWindows of p2pledger/records/wire/summary_wire.py. With `only`, no other records are requested. */
 export interface Wish { patient: string; windows: Value[]; only?: Value[] }
 export interface WindowContent { refs: Row; hasMore: boolean; coverage: Coverage }
 

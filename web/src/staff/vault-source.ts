@@ -19,7 +19,7 @@ export interface VaultListener {
   note(note: EmergencyNote): void
 }
 
-/** WINDOW_RECORDS_MAX of p2pledger/vault/summary_wire.py. */
+/** WINDOW_RECORDS_MAX of p2pledger/records/wire/summary_wire.py. */
 const WINDOW_MAX = 1024
 
 const keyOf = (ref: Value | undefined) => recordKey(bytes(row(ref)[0]), number(row(ref)[1]))

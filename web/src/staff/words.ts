@@ -1,4 +1,4 @@
-/** The sentences of the consoles, from p2pledger/i18n/staff. They are a separate download, which patients never need. */
+/** The sentences of the consoles, from p2pledger/health/i18n/staff. They are a separate download, which patients never need. */
 
 import { language } from '../language'
 import { loaders } from '../words/staff'

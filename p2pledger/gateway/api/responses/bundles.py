@@ -8,7 +8,6 @@ from uuid import uuid4
 from starlette.responses import Response
 
 from p2pledger.client.times import instant
-from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.api.responses.reply import (
     NOTICE_HEADER,
     SENSITIVE_NOTICE,
@@ -24,7 +23,8 @@ from p2pledger.gateway.operations.search import ReleasedPage
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset
 from p2pledger.gateway.urls import BaseUrls, url_below
-from p2pledger.http.errors import FHIR_JSON
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.service.http.errors import FHIR_JSON
 
 _BY_CONSENT = {
     "system": "urn:p2pledger:gateway",

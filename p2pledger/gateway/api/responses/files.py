@@ -7,9 +7,6 @@ from dataclasses import replace
 
 from starlette.requests import Request
 
-from p2pledger.fhir.file_contents import without_content
-from p2pledger.fhir.patching import exact_json
-from p2pledger.fhir.spans import Resource
 from p2pledger.gateway.api.responses.reply import HttpReply, with_unknown_label
 from p2pledger.gateway.api.responses.resources import conditional_reply
 from p2pledger.gateway.api.responses.writes import WriteReply
@@ -24,9 +21,12 @@ from p2pledger.gateway.files.uploader import without_uploader
 from p2pledger.gateway.formats.media_types import is_xml, negotiate
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.documents import Submission
-from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import reserve
-from p2pledger.http.portal_wire import VERIFIED_CALLER
+from p2pledger.health.fhir.file_contents import without_content
+from p2pledger.health.fhir.patching import exact_json
+from p2pledger.health.fhir.spans import Resource
+from p2pledger.service.http.errors import Fault, RequestError
+from p2pledger.service.http.memory import reserve
+from p2pledger.service.http.portal_wire import VERIFIED_CALLER
 
 EXAMINED_HEADER = "Content-Examined"
 """Says whether the file's own codes have gone into its labels: `yes` or `no`."""

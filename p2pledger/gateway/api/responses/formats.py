@@ -9,11 +9,11 @@ from typing import Any
 import trio
 from starlette.requests import Request
 
-from p2pledger.fhir.patching import exact_json
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.formats.media_types import accepts_gzip, is_xml, negotiate
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
+from p2pledger.health.fhir.patching import exact_json
+from p2pledger.service.http.errors import FHIR_JSON, Fault, RequestError
 
 _QUICK_BYTES = 16 * 1024
 """A response up to this size is converted without switching to a thread."""

@@ -15,8 +15,6 @@ from typing import Any
 import msgspec
 
 from p2pledger.client.times import instant
-from p2pledger.fhir.editing import editable
-from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.gateway.api.responses.ips_rows import COLUMNS, cells_of
 from p2pledger.gateway.api.responses.reply import HttpReply, headers_of, tags_of
 from p2pledger.gateway.disclosure.grants import GrantedRecord
@@ -25,6 +23,8 @@ from p2pledger.gateway.operations.summary_documents import Quotation
 from p2pledger.gateway.operations.summary_sections import SummaryRow
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.urls import BaseUrls
+from p2pledger.health.fhir.editing import editable
+from p2pledger.health.fhir.resources import local_id, objects_in
 
 COMPOSITION_PROFILE = "http://hl7.org/fhir/uv/ips/StructureDefinition/Composition-uv-ips"
 BUNDLE_PROFILE = "http://hl7.org/fhir/uv/ips/StructureDefinition/Bundle-uv-ips"

@@ -3,16 +3,16 @@
 from collections.abc import Iterator
 from contextlib import suppress
 
-from p2pledger.fhir.authorship import reporter_of
-from p2pledger.fhir.clinical.allergies import allergen_of, is_negation
-from p2pledger.fhir.clinical.courses import dosages_of
-from p2pledger.fhir.clinical.elements import concept_text, objects, text, texts
-from p2pledger.fhir.clinical.results import is_about_another, other_subject
-from p2pledger.fhir.clinical.status import statuses_of
-from p2pledger.fhir.clinical_dates import clinical_date
-from p2pledger.fhir.resources import objects_in
-from p2pledger.fhir.spans import Resource
 from p2pledger.gateway.operations.summary_sections import SummaryRow
+from p2pledger.health.fhir.authorship import reporter_of
+from p2pledger.health.fhir.clinical.allergies import allergen_of, is_negation
+from p2pledger.health.fhir.clinical.courses import dosages_of
+from p2pledger.health.fhir.clinical.elements import concept_text, objects, text, texts
+from p2pledger.health.fhir.clinical.results import is_about_another, other_subject
+from p2pledger.health.fhir.clinical.status import statuses_of
+from p2pledger.health.fhir.clinical_dates import clinical_date
+from p2pledger.health.fhir.resources import objects_in
+from p2pledger.health.fhir.spans import Resource
 from p2pledger.primitives.errors import InvalidInput
 
 COLUMNS = ("Record", "Status", "Date", "Source")

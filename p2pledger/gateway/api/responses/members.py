@@ -14,7 +14,9 @@ from p2pledger.gateway.files.content import IN_MEMORY_MAX
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.member_requests import Disclosure
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.http.federation_wire import (
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.ids import Bytes32
+from p2pledger.service.http.federation_wire import (
     OCTETS,
     ChartOffer,
     ChartPage,
@@ -24,8 +26,6 @@ from p2pledger.http.federation_wire import (
     RecordsPage,
     SealedPage,
 )
-from p2pledger.primitives.codec import encode
-from p2pledger.primitives.ids import Bytes32
 
 
 def message_reply(message: Offer | ChartOffer | PatientFound) -> HttpReply:

@@ -6,7 +6,7 @@ from typing import Any
 
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.operation_outcomes import issues_of
-from p2pledger.http.errors import FHIR_JSON, Fault
+from p2pledger.service.http.errors import FHIR_JSON, Fault
 
 _LATER = {"Warning": '199 - "The ledger cannot decide just now; this access is logged later"'}
 UNKNOWN_LABEL = (

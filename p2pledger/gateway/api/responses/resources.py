@@ -15,7 +15,7 @@ from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.http.errors import FHIR_JSON
+from p2pledger.service.http.errors import FHIR_JSON
 
 _META = ("versionId", "lastUpdated", "profile", "security", "tag")
 _VERSION = re.compile(r"[A-Za-z0-9.-]{1,64}")

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from p2pledger.chain.transaction import Transaction
 from p2pledger.gateway.disclosure.journal.signed_access import operation_of, signed_ms
 from p2pledger.primitives.codec import Record, decode, encode
-from p2pledger.store.rows import Rows
-from p2pledger.store.store import Store
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
 
 _TABLE = "contradicted accesses"
 

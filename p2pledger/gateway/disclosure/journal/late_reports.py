@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 
 import structlog
 
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import outage_access_id, stem_of
 from p2pledger.gateway.disclosure.decisions import Decisions, with_access_id
@@ -24,10 +23,11 @@ from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Cosigner, Requester
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
-from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.audit.disclosures import AccessStatement
+from p2pledger.service.http.auth.scopes import Scopes
+from p2pledger.service.http.auth.tokens import Bearer
+from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.keyring import PersonKeys
 
 _log = structlog.get_logger()

@@ -18,9 +18,9 @@ from p2pledger.gateway.disclosure.journal.late_reports import LateReports, repor
 from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operation_of, signed_ms
 from p2pledger.gateway.disclosure.journal.store import Backlog, Journal, JournalEntry
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import decision_of
 
 SEND_AGAIN_S = 1.0

@@ -16,9 +16,9 @@ from p2pledger.gateway.disclosure.journal.contradictions import Contradiction
 from p2pledger.gateway.stores import Stores
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import StoreError
-from p2pledger.store.errors import LockBusy
-from p2pledger.store.rows import Rows
-from p2pledger.store.store import Store
+from p2pledger.service.database.errors import LockBusy
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
 
 _SHOWN, _REFUSED = "journalled answers", "journalled refusals"
 _HIGHEST = "journalled nonces"

@@ -22,17 +22,17 @@ import structlog
 import trio
 from cachetools import LRUCache, TTLCache
 
-from p2pledger.audit.leases import first_hash, leases_in, next_hash
 from p2pledger.gateway.stores import Stores
 from p2pledger.health.access.leases import LeaseClose
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.ids import Bytes16, Bytes32, Millis
-from p2pledger.store.continuity import continuity_id
-from p2pledger.store.restores import UNKNOWN_AGE
-from p2pledger.store.rows import Rows
-from p2pledger.store.store import Store
-from p2pledger.vault.details_wire import AccessDetail
+from p2pledger.records.audit.leases import first_hash, leases_in, next_hash
+from p2pledger.records.wire.details_wire import AccessDetail
+from p2pledger.service.database.continuity import continuity_id
+from p2pledger.service.database.restores import UNKNOWN_AGE
+from p2pledger.service.database.rows import Rows
+from p2pledger.service.database.store import Store
 
 DETAILS = "access details"
 """The queue of `detail_queue`. Its items are grouped by patient, and its open groups are the open leases."""

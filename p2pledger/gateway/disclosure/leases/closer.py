@@ -14,7 +14,6 @@ from functools import partial
 import structlog
 import trio
 
-from p2pledger import rules
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
 from p2pledger.gateway.disclosure.journal.contradictions import Contradiction
@@ -24,12 +23,13 @@ from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.gateway.disclosure.leases.chains import EndedLease
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 from p2pledger.gateway.stores import Stores
+from p2pledger.health import protocol_versions as rules
 from p2pledger.health.access.leases import LeaseClose
-from p2pledger.health_wire.api import AccountReply, GetAccount
-from p2pledger.health_wire.lease_api import LISTED_MAX, GetLeases, LeasesReply, LeaseStatus
+from p2pledger.health.wire.api import AccountReply, GetAccount
+from p2pledger.health.wire.lease_api import LISTED_MAX, GetLeases, LeasesReply, LeaseStatus
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
-from p2pledger.store.errors import LockBusy
-from p2pledger.store.store import Store
+from p2pledger.service.database.errors import LockBusy
+from p2pledger.service.database.store import Store
 
 CLOSE_EVERY_S, RETRY_S = 30.0, 5.0
 _FIRST_VERSION = 3

@@ -11,12 +11,12 @@ from p2pledger.gateway.disclosure.leases.unnamed import UNNAMED, is_unnamed, nam
 from p2pledger.gateway.people.enrolment import Replies
 from p2pledger.gateway.precheck.chart import Chart, NamedByConsents
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.http.errors import RequestError
-from p2pledger.judge.chain_judge import Case, CopiedChain
-from p2pledger.judge.readers import Applicant
-from p2pledger.judge.state_copy import StateCopy
 from p2pledger.primitives.errors import Code, P2PLedgerError
 from p2pledger.records.chart_index import IndexEntry
+from p2pledger.records.judge.chain_judge import Case, CopiedChain
+from p2pledger.records.judge.readers import Applicant
+from p2pledger.records.judge.state_copy import StateCopy
+from p2pledger.service.http.errors import RequestError
 
 RECHECK_EVERY_S = 60.0
 """How long a lease's lookups are reused at most. No block reports a change in the patient index."""

@@ -25,10 +25,10 @@ from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, StoreError
 from p2pledger.records.chart_index import ChartIndex
+from p2pledger.service.http.errors import RequestError
 
 OPEN_MAX = 8_192
 """The most visits whose leases are in use: 27 chart openings a second for five minutes."""

@@ -11,18 +11,16 @@ from typing import Annotated, Literal
 import trio
 from msgspec import Meta, Struct
 
-from p2pledger.audit import csv_table, document_terms, words
-from p2pledger.audit.gaps import gap_sentence
 from p2pledger.client.access_marks import shown_in_outage_ms
 from p2pledger.client.log_gaps import LogGap
 from p2pledger.client.patients import patient_status
 from p2pledger.client.times import instant
-from p2pledger.custodian.service.log_explanations import LogExplainer, classes_in, roles_at, staff_in
-from p2pledger.custodian.service.staff_names import StaffId, StaffNames
+from p2pledger.custodian.access_log.explanations import LogExplainer, classes_in, roles_at, staff_in
+from p2pledger.custodian.staff.names import StaffId, StaffNames
 from p2pledger.health import state_keys
 from p2pledger.health.access.break_glass import Review, decode_emergency_access
 from p2pledger.health.access.log import LogLine
-from p2pledger.i18n import ENGLISH, Language
+from p2pledger.health.i18n import ENGLISH, Language
 from p2pledger.portal.staff.directory import subjects_by_id
 from p2pledger.portal.staff.errors import Outage
 from p2pledger.portal.staff.officer.log_follower import LogFollower
@@ -30,6 +28,8 @@ from p2pledger.portal.staff.officer.log_index import LogFilter, Progress
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.record_requests import NO_RECORD
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.records.audit import csv_table, document_terms, words
+from p2pledger.records.audit.gaps import gap_sentence
 
 PAGE = 50
 EXPORT_ROWS_MAX = 200_000

@@ -9,14 +9,13 @@ import trio
 from msgspec import Meta
 from starlette.requests import Request
 
-from p2pledger.audit.csv_table import separator_for
 from p2pledger.custodian.daemon import replica_holder_names
-from p2pledger.custodian.erasure_versions import ErasurePlans
-from p2pledger.custodian.service.complaints import Complaints
+from p2pledger.custodian.erasure.versions import ErasurePlans
+from p2pledger.custodian.patient_rights.complaints import Complaints
+from p2pledger.health.i18n import Language
 from p2pledger.health.vocabulary import ErasureBasis, Verdict
-from p2pledger.health_wire.api import LineNumber
-from p2pledger.i18n import Language
-from p2pledger.node.home.home import Home
+from p2pledger.health.wire.api import LineNumber
+from p2pledger.home.home import Home
 from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.officer.access_log import AccessLog, Count, LogPage, LogSearch
@@ -29,9 +28,10 @@ from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.records.audit.csv_table import separator_for
 from p2pledger.records.vault import Vault
-from p2pledger.vault.privacy_wire import Complaint, ComplaintAnswer, LineRef, Message
-from p2pledger.vault.rights_wire import Correction, CorrectionAnswer, CorrectionVerdict
+from p2pledger.records.wire.privacy_wire import Complaint, ComplaintAnswer, LineRef, Message
+from p2pledger.records.wire.rights_wire import Correction, CorrectionAnswer, CorrectionVerdict
 
 B = TypeVar("B", bound="_Call")
 COMPLAINTS_PAGE = 10

@@ -5,22 +5,22 @@ from dataclasses import dataclass
 import trio
 from msgspec import Struct
 
-from p2pledger.audit.access_details import by_access, is_write
-from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import stem_of
-from p2pledger.custodian.service.access_details import AccessDetails
-from p2pledger.custodian.service.access_scopes import AccessScopes
+from p2pledger.custodian.access_log.details import AccessDetails
+from p2pledger.custodian.access_log.explanations import staff_in
+from p2pledger.custodian.access_log.scopes import AccessScopes
+from p2pledger.custodian.emergency.reasons import EmergencyReasons
 from p2pledger.custodian.service.database import ROW_BYTES_MAX
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.custodian.service.log_explanations import staff_in
 from p2pledger.health.access.log import LogLine
+from p2pledger.health.i18n import ENGLISH, Language
 from p2pledger.health.records.commitments import commit
-from p2pledger.i18n import ENGLISH, Language
 from p2pledger.portal.staff.directory import subjects_by_id
 from p2pledger.portal.staff.officer.access_log import AccessLog, LogRow
 from p2pledger.portal.staff.officer.charts import record_titles
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.ids import Bytes32
+from p2pledger.records.audit.access_details import by_access, is_write
+from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.vault import Vault
 
 _FINDINGS = "review findings"

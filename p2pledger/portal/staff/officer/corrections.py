@@ -3,7 +3,7 @@
 from p2pledger.portal.staff.officer.charts import record_titles
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.records.vault import Vault
-from p2pledger.vault.rights_wire import CorrectionRequest
+from p2pledger.records.wire.rights_wire import CorrectionRequest
 
 
 def describe_correction(employer: Employer, vault: Vault, request: CorrectionRequest) -> dict[str, object]:

@@ -8,10 +8,10 @@ from functools import partial
 import trio
 from msgspec import Struct
 
-from p2pledger.custodian.erasure_decision import ErasureDecider
-from p2pledger.custodian.erasure_versions import ErasurePlans
+from p2pledger.custodian.erasure.decision import ErasureDecider
+from p2pledger.custodian.erasure.letters import ErasureLetters, erasure_of
+from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.commit import register_holders
-from p2pledger.custodian.service.erasure_letters import ErasureLetters, erasure_of
 from p2pledger.health.records.erasure import Erasure
 from p2pledger.health.vocabulary import ErasureBasis
 from p2pledger.portal.staff.officer.charts import record_titles

@@ -10,14 +10,14 @@ import trio
 from p2pledger.chain.receipt import Executed
 from p2pledger.client.log_gaps import PartialLog
 from p2pledger.client.partial_log import available_log
-from p2pledger.custodian.service.log_explanations import line_at, staff_in
+from p2pledger.custodian.access_log.explanations import line_at, staff_in
 from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.registry import decode_event
 from p2pledger.portal.staff.officer.log_index import LogIndex, Progress
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
-from p2pledger.vault.privacy_wire import LineRef
+from p2pledger.records.wire.privacy_wire import LineRef
 
 POLL_S, RETRY_S = 5.0, 30.0
 _SAVE_EVERY = 500

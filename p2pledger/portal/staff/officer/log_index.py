@@ -13,8 +13,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from p2pledger.custodian.service.log_explanations import staff_in
-from p2pledger.custodian.service.staff_names import StaffId
+from p2pledger.custodian.access_log.explanations import staff_in
+from p2pledger.custodian.staff.names import StaffId
 from p2pledger.health.access import leases
 from p2pledger.health.access.log import LogLine, decode_line
 from p2pledger.primitives.codec import encode

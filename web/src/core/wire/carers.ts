@@ -7,7 +7,7 @@ import { decodeAccessRequest, type AccessRequest } from './access'
 import { decodeRecordOrigin, type RecordOrigin } from './summary'
 import { decodeRecordRef, type RecordRef } from './vault'
 
-/** `p2pledger.health_wire.patient_api.Appointment` */
+/** `p2pledger.health.wire.patient_api.Appointment` */
 export interface Appointment {
   pid: Bytes
   custodian: Bytes
@@ -25,7 +25,7 @@ export const decodeAppointment = record<Appointment>({
   isLimited: boolean,
 })
 
-/** `p2pledger.health_wire.patient_api.AppointmentsReply` */
+/** `p2pledger.health.wire.patient_api.AppointmentsReply` */
 export interface AppointmentsReply {
   tag: 153
   id: number
@@ -38,7 +38,7 @@ export const decodeAppointmentsReply = tagged<AppointmentsReply>(153, {
   rest: nullable(bytes16),
 })
 
-/** `p2pledger.health_wire.patient_api.IdentityState` */
+/** `p2pledger.health.wire.patient_api.IdentityState` */
 export interface IdentityState {
   pid: Bytes
   status: Bytes | null
@@ -52,7 +52,7 @@ export const decodeIdentityState = record<IdentityState>({
   conditions: nullable(bytes),
 })
 
-/** `p2pledger.health_wire.patient_api.MergedConsentsReply` */
+/** `p2pledger.health.wire.patient_api.MergedConsentsReply` */
 export interface MergedConsentsReply {
   tag: 87
   id: number
@@ -69,7 +69,7 @@ export const decodeMergedConsentsReply = tagged<MergedConsentsReply>(87, {
   outageRule: nullable(oneOf('deny', 'journal')),
 })
 
-/** `p2pledger.health_wire.patient_api.ConsentStateReply` */
+/** `p2pledger.health.wire.patient_api.ConsentStateReply` */
 export interface ConsentStateReply {
   tag: 151
   id: number
@@ -90,7 +90,7 @@ export const decodeConsentStateReply = tagged<ConsentStateReply>(151, {
   isLimited: boolean,
 })
 
-/** `p2pledger.vault.proxy_wire.DraftedAccess` */
+/** `p2pledger.records.wire.proxy_wire.DraftedAccess` */
 export interface DraftedAccess {
   request: AccessRequest
   salt: Bytes
@@ -102,7 +102,7 @@ export const decodeDraftedAccess = record<DraftedAccess>({
   scope: list(decodeRecordRef),
 })
 
-/** `p2pledger.vault.proxy_wire.ProxyReadReply` */
+/** `p2pledger.records.wire.proxy_wire.ProxyReadReply` */
 export interface ProxyReadReply {
   tag: 267
   accesses: Array<DraftedAccess>
@@ -115,7 +115,7 @@ export const decodeProxyReadReply = tagged<ProxyReadReply>(267, {
   origins: list(decodeRecordOrigin),
 })
 
-/** `p2pledger.vault.wire.RecordsReply` */
+/** `p2pledger.records.wire.wire.RecordsReply` */
 export interface RecordsReply {
   tag: 22
   records: Array<Bytes>

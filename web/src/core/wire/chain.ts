@@ -187,7 +187,7 @@ export const decodeStateProof = record<StateProof>({
   path: list(bytes32),
 })
 
-/** `p2pledger.health_wire.bulk_read_api.ProvenValue` */
+/** `p2pledger.health.wire.bulk_read_api.ProvenValue` */
 export interface ProvenValue {
   key: Bytes
   value: Bytes | null
@@ -209,7 +209,7 @@ export const decodeAnchor = record<Anchor>({
   certificate: decodeCertificate,
 })
 
-/** `p2pledger.health_wire.bulk_read_api.ValuesReply` */
+/** `p2pledger.health.wire.bulk_read_api.ValuesReply` */
 export interface ValuesReply {
   tag: 83
   id: number
@@ -337,7 +337,7 @@ export const decodeReceiptReply = tagged<ReceiptReply>(32, {
   evidence: nullable(decodeReceiptEvidence),
 })
 
-/** `p2pledger.health_wire.api.LogReply` */
+/** `p2pledger.health.wire.api.LogReply` */
 export interface LogReply {
   tag: 36
   id: number
@@ -362,7 +362,7 @@ export const decodeLogReply = tagged<LogReply>(36, {
   releases: list(bytes),
 })
 
-/** `p2pledger.health_wire.held_lines_api.HeldLinesReply` */
+/** `p2pledger.health.wire.held_lines_api.HeldLinesReply` */
 export interface HeldLinesReply {
   tag: 179
   id: number
@@ -373,7 +373,7 @@ export const decodeHeldLinesReply = tagged<HeldLinesReply>(179, {
   lines: list(tuple(integer, bytes)),
 })
 
-/** `p2pledger.vault.wire.Failed` */
+/** `p2pledger.records.wire.wire.Failed` */
 export interface Failed {
   tag: 21
   code: number

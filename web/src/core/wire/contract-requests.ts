@@ -12,13 +12,13 @@ export const encodeContractCall = (fields: {
   arguments: Bytes
 }): Value[] => [114, fields.name, fields.program, fields.action, fields.steps, fields.arguments]
 
-/** `p2pledger.health_wire.bulk_read_api.GetValues` */
+/** `p2pledger.health.wire.bulk_read_api.GetValues` */
 export const encodeGetValues = (fields: {
   id: number
   keys: ReadonlyArray<Bytes>
 }): Value[] => [81, fields.id, fields.keys]
 
-/** `p2pledger.health_wire.contract_api.GetRows` */
+/** `p2pledger.health.wire.contract_api.GetRows` */
 export const encodeGetRows = (fields: {
   id: number
   contract: string
@@ -28,7 +28,7 @@ export const encodeGetRows = (fields: {
   limit: number
 }): Value[] => [190, fields.id, fields.contract, fields.source, fields.equal, fields.after, fields.limit]
 
-/** `p2pledger.health_wire.contract_api.FollowContract` */
+/** `p2pledger.health.wire.contract_api.FollowContract` */
 export const encodeFollowContract = (fields: {
   id: number
   start: Value
@@ -37,7 +37,7 @@ export const encodeFollowContract = (fields: {
   contract: string
 }): Value[] => [192, fields.id, fields.start, fields.topics, fields.pid, fields.contract]
 
-/** `p2pledger.health_wire.contract_api.TryCall` */
+/** `p2pledger.health.wire.contract_api.TryCall` */
 export const encodeTryCall = (fields: {
   id: number
   call: Value
@@ -50,7 +50,7 @@ export const encodeGetPassages = (fields: {
   first: number
 }): Value[] => [40, fields.id, fields.first]
 
-/** `p2pledger.health_wire.feed_api.Subscribe` */
+/** `p2pledger.health.wire.feed_api.Subscribe` */
 export const encodeSubscribe = (fields: {
   id: number
   start: Value

@@ -84,7 +84,7 @@ export const decodeContractChanged = tagged<ContractChanged>(112, {
   status: oneOf('active', 'closed', 'retired'),
 })
 
-/** `p2pledger.health_wire.contract_api.RowsReply` */
+/** `p2pledger.health.wire.contract_api.RowsReply` */
 export interface RowsReply {
   tag: 191
   id: number
@@ -103,7 +103,7 @@ export const decodeRowsReply = tagged<RowsReply>(191, {
   next: nullable(bytes),
 })
 
-/** `p2pledger.health_wire.contract_api.TrialReply` */
+/** `p2pledger.health.wire.contract_api.TrialReply` */
 export interface TrialReply {
   tag: 194
   id: number
@@ -116,7 +116,7 @@ export const decodeTrialReply = tagged<TrialReply>(194, {
   atOnce: integer,
 })
 
-/** `p2pledger.health_wire.feed_api.FeedItem` */
+/** `p2pledger.health.wire.feed_api.FeedItem` */
 export interface FeedItem {
   executed: Executed
   isWhole: boolean
@@ -128,7 +128,7 @@ export const decodeFeedItem = record<FeedItem>({
   proof: decodeReceiptProof,
 })
 
-/** `p2pledger.health_wire.feed_api.Cursor` */
+/** `p2pledger.health.wire.feed_api.Cursor` */
 export interface Cursor {
   height: number
   index: number
@@ -138,7 +138,7 @@ export const decodeCursor = record<Cursor>({
   index: integer,
 })
 
-/** `p2pledger.health_wire.feed_api.FeedReply` */
+/** `p2pledger.health.wire.feed_api.FeedReply` */
 export interface FeedReply {
   tag: 52
   id: number

@@ -2,7 +2,7 @@
 
 import { integer, list, record, tagged } from '../decoding'
 
-/** `p2pledger.vault.details_wire.DetailGap` */
+/** `p2pledger.records.wire.details_wire.DetailGap` */
 export interface DetailGap {
   sinceMs: number
   untilMs: number
@@ -12,7 +12,7 @@ export const decodeDetailGap = record<DetailGap>({
   untilMs: integer,
 })
 
-/** `p2pledger.vault.details_wire.GapsReply` */
+/** `p2pledger.records.wire.details_wire.GapsReply` */
 export interface GapsReply {
   tag: 381
   gaps: Array<DetailGap>

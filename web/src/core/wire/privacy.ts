@@ -4,14 +4,14 @@ import { type Bytes } from '../bytes'
 import { bytes16, fixedBytes, integer, list, nullable, oneOf, record, tagged } from '../decoding'
 import { bytes, text } from '../rows'
 
-/** `p2pledger.vault.wire.Done` */
+/** `p2pledger.records.wire.wire.Done` */
 export interface Done {
   tag: 23
 }
 export const decodeDone = tagged<Done>(23, {
 })
 
-/** `p2pledger.vault.privacy_wire.StaffName` */
+/** `p2pledger.records.wire.privacy_wire.StaffName` */
 export interface StaffName {
   organisation: Bytes
   did: Bytes
@@ -25,7 +25,7 @@ export const decodeStaffName = record<StaffName>({
   signature: fixedBytes(64),
 })
 
-/** `p2pledger.vault.privacy_wire.LineRef` */
+/** `p2pledger.records.wire.privacy_wire.LineRef` */
 export interface LineRef {
   pid: Bytes
   sequence: number
@@ -35,7 +35,7 @@ export const decodeLineRef = record<LineRef>({
   sequence: integer,
 })
 
-/** `p2pledger.vault.privacy_wire.ComplaintAnswer` */
+/** `p2pledger.records.wire.privacy_wire.ComplaintAnswer` */
 export interface ComplaintAnswer {
   verdict: 'justified' | 'unclear' | 'unjustified'
   text: string
@@ -49,7 +49,7 @@ export const decodeComplaintAnswer = record<ComplaintAnswer>({
   timeMs: integer,
 })
 
-/** `p2pledger.vault.privacy_wire.Complaint` */
+/** `p2pledger.records.wire.privacy_wire.Complaint` */
 export interface Complaint {
   line: LineRef
   text: string
@@ -63,7 +63,7 @@ export const decodeComplaint = record<Complaint>({
   answer: nullable(decodeComplaintAnswer),
 })
 
-/** `p2pledger.vault.privacy_wire.Explanation` */
+/** `p2pledger.records.wire.privacy_wire.Explanation` */
 export interface Explanation {
   name: StaffName | null
   roles: Array<'auditor' | 'claims' | 'clerk' | 'nurse' | 'paramedic' | 'pharmacist' | 'physician' | 'researcher' | 'therapist'>
@@ -77,7 +77,7 @@ export const decodeExplanation = record<Explanation>({
   complaint: nullable(decodeComplaint),
 })
 
-/** `p2pledger.vault.privacy_wire.ExplainedReply` */
+/** `p2pledger.records.wire.privacy_wire.ExplainedReply` */
 export interface ExplainedReply {
   tag: 190
   lines: Array<Explanation>
@@ -86,7 +86,7 @@ export const decodeExplainedReply = tagged<ExplainedReply>(190, {
   lines: list(decodeExplanation),
 })
 
-/** `p2pledger.vault.custodian_wire.SlipsReply` */
+/** `p2pledger.records.wire.custodian_wire.SlipsReply` */
 export interface SlipsReply {
   tag: 42
   slips: Array<string>
@@ -95,7 +95,7 @@ export const decodeSlipsReply = tagged<SlipsReply>(42, {
   slips: list(text),
 })
 
-/** `p2pledger.vault.portal_wire.SignedName` */
+/** `p2pledger.records.wire.portal_wire.SignedName` */
 export interface SignedName {
   organisation: Bytes
   handle: Bytes
@@ -109,7 +109,7 @@ export const decodeSignedName = record<SignedName>({
   signature: fixedBytes(64),
 })
 
-/** `p2pledger.vault.portal_wire.SpareKeysReply` */
+/** `p2pledger.records.wire.portal_wire.SpareKeysReply` */
 export interface SpareKeysReply {
   tag: 182
   sealed: Bytes

@@ -5,7 +5,7 @@ import { boolean, bytes16, bytes32, integer, list, nullable, oneOf, record, tagg
 import { decodeActorOpening, type ActorOpening } from './access'
 import { decodeSignedName, type SignedName } from './privacy'
 
-/** `p2pledger.vault.portal_wire.ReaderNote` */
+/** `p2pledger.records.wire.portal_wire.ReaderNote` */
 export interface ReaderNote {
   consentId: Bytes
   actor: ActorOpening
@@ -19,7 +19,7 @@ export const decodeReaderNote = record<ReaderNote>({
   device: nullable(bytes16),
 })
 
-/** `p2pledger.vault.portal_wire.ReaderNotesReply` */
+/** `p2pledger.records.wire.portal_wire.ReaderNotesReply` */
 export interface ReaderNotesReply {
   tag: 181
   notes: Array<ReaderNote>
@@ -28,7 +28,7 @@ export const decodeReaderNotesReply = tagged<ReaderNotesReply>(181, {
   notes: list(decodeReaderNote),
 })
 
-/** `p2pledger.vault.portal_wire.FoundStaff` */
+/** `p2pledger.records.wire.portal_wire.FoundStaff` */
 export interface FoundStaff {
   name: SignedName
   role: 'auditor' | 'claims' | 'clerk' | 'nurse' | 'paramedic' | 'pharmacist' | 'physician' | 'researcher' | 'therapist'
@@ -38,7 +38,7 @@ export const decodeFoundStaff = record<FoundStaff>({
   role: oneOf('auditor', 'claims', 'clerk', 'nurse', 'paramedic', 'pharmacist', 'physician', 'researcher', 'therapist'),
 })
 
-/** `p2pledger.vault.portal_wire.StaffSearchReply` */
+/** `p2pledger.records.wire.portal_wire.StaffSearchReply` */
 export interface StaffSearchReply {
   tag: 560
   people: Array<FoundStaff>

@@ -185,7 +185,7 @@ export const decodeSealed = record<Sealed>({
   keys: list(bytes),
 })
 
-/** `p2pledger.threshold.capsule.Capsule` */
+/** `p2pledger.health.threshold.capsule.Capsule` */
 export interface Capsule {
   u: Bytes
   uBar: Bytes
@@ -201,7 +201,7 @@ export const decodeCapsule = record<Capsule>({
   wrapped: fixedBytes(48),
 })
 
-/** `p2pledger.threshold.proofs.EqualLogs` */
+/** `p2pledger.health.threshold.proofs.EqualLogs` */
 export interface EqualLogs {
   e: Bytes
   z: Bytes
@@ -211,7 +211,7 @@ export const decodeEqualLogs = record<EqualLogs>({
   z: bytes32,
 })
 
-/** `p2pledger.threshold.long_term.ReleasedShare` */
+/** `p2pledger.health.threshold.long_term.ReleasedShare` */
 export interface ReleasedShare {
   image: Bytes
   proof: EqualLogs
@@ -221,7 +221,7 @@ export const decodeReleasedShare = record<ReleasedShare>({
   proof: decodeEqualLogs,
 })
 
-/** `p2pledger.vault.patient_wire.PieceMark` */
+/** `p2pledger.records.wire.patient_wire.PieceMark` */
 export interface PieceMark {
   batchId: Bytes
   piece: number
@@ -233,7 +233,7 @@ export const decodePieceMark = record<PieceMark>({
   offset: integer,
 })
 
-/** `p2pledger.vault.patient_wire.OwnReply` */
+/** `p2pledger.records.wire.patient_wire.OwnReply` */
 export interface OwnReply {
   tag: 80
   parts: Array<[PieceMark, Bytes]>

@@ -4,7 +4,7 @@ import { type Bytes } from '../bytes'
 import { bytes32, integer, list, nullable, tagged } from '../decoding'
 import { bytes } from '../rows'
 
-/** `p2pledger.health_wire.api.GuardiansReply` */
+/** `p2pledger.health.wire.api.GuardiansReply` */
 export interface GuardiansReply {
   tag: 57
   id: number
@@ -17,7 +17,7 @@ export const decodeGuardiansReply = tagged<GuardiansReply>(57, {
   recovery: nullable(bytes),
 })
 
-/** `p2pledger.health_wire.api.SharesReply` */
+/** `p2pledger.health.wire.api.SharesReply` */
 export interface SharesReply {
   tag: 54
   id: number

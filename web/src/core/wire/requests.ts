@@ -84,24 +84,24 @@ export const encodeEraseRequest = (fields: {
   nRecords: number
 }): Value[] => [56, fields.eraseId, fields.pid, fields.asker, fields.scopeCommit, fields.nRecords]
 
-/** `p2pledger.vault.details_wire.ListGaps` */
+/** `p2pledger.records.wire.details_wire.ListGaps` */
 export const encodeListGaps = (fields: {
   pid: Bytes
 }): Value[] => [381, fields.pid]
 
-/** `p2pledger.vault.discovery_wire.KeepEmergencyNote` */
+/** `p2pledger.records.wire.discovery_wire.KeepEmergencyNote` */
 export const encodeKeepEmergencyNote = (fields: {
   pid: Bytes
   capsule: Bytes
 }): Value[] => [256, fields.pid, fields.capsule]
 
-/** `p2pledger.vault.effects_wire.DescribeEffects` */
+/** `p2pledger.records.wire.effects_wire.DescribeEffects` */
 export const encodeDescribeEffects = (fields: {
   pid: Bytes
   people?: ReadonlyArray<Bytes>
 }): Value[] => [184, fields.pid, fields.people ?? []]
 
-/** `p2pledger.vault.effects_wire.PreviewEffects` */
+/** `p2pledger.records.wire.effects_wire.PreviewEffects` */
 export const encodePreviewEffects = (fields: {
   pid: Bytes
   operations: ReadonlyArray<Value>
@@ -109,40 +109,40 @@ export const encodePreviewEffects = (fields: {
   people?: ReadonlyArray<Bytes>
 }): Value[] => [185, fields.pid, fields.operations, fields.openings ?? [], fields.people ?? []]
 
-/** `p2pledger.vault.effects_wire.NameVisits` */
+/** `p2pledger.records.wire.effects_wire.NameVisits` */
 export const encodeNameVisits = (fields: {
   pid: Bytes
   encounters: ReadonlyArray<string>
 }): Value[] => [186, fields.pid, fields.encounters]
 
-/** `p2pledger.vault.effects_wire.NameEssentials` */
+/** `p2pledger.records.wire.effects_wire.NameEssentials` */
 export const encodeNameEssentials = (fields: {
   pid: Bytes
 }): Value[] => [187, fields.pid]
 
-/** `p2pledger.vault.effects_wire.NameRecords` */
+/** `p2pledger.records.wire.effects_wire.NameRecords` */
 export const encodeNameRecords = (fields: {
   pid: Bytes
   records: ReadonlyArray<string>
 }): Value[] => [473, fields.pid, fields.records]
 
-/** `p2pledger.vault.patient_wire.FetchOwn` */
+/** `p2pledger.records.wire.patient_wire.FetchOwn` */
 export const encodeFetchOwn = (fields: {
   start: Value | null
 }): Value[] => [80, fields.start]
 
-/** `p2pledger.vault.patient_wire.FetchOwnPart` */
+/** `p2pledger.records.wire.patient_wire.FetchOwnPart` */
 export const encodeFetchOwnPart = (fields: {
   start: Value | null
   records: ReadonlyArray<Value>
 }): Value[] => [172, fields.start, fields.records]
 
-/** `p2pledger.vault.portal_wire.ListReaderNotes` */
+/** `p2pledger.records.wire.portal_wire.ListReaderNotes` */
 export const encodeListReaderNotes = (fields: {
   pid: Bytes
 }): Value[] => [181, fields.pid]
 
-/** `p2pledger.vault.portal_wire.ReaderNote` */
+/** `p2pledger.records.wire.portal_wire.ReaderNote` */
 export const encodeReaderNote = (fields: {
   consentId: Bytes
   actor: Value
@@ -150,30 +150,30 @@ export const encodeReaderNote = (fields: {
   device?: Bytes | null
 }): Value[] => [fields.consentId, fields.actor, fields.name, fields.device ?? null]
 
-/** `p2pledger.vault.portal_wire.SearchStaff` */
+/** `p2pledger.records.wire.portal_wire.SearchStaff` */
 export const encodeSearchStaff = (fields: {
   pid: Bytes
   name: string
 }): Value[] => [560, fields.pid, fields.name]
 
-/** `p2pledger.vault.privacy_wire.GetScope` */
+/** `p2pledger.records.wire.privacy_wire.GetScope` */
 export const encodeGetScope = (fields: {
   pid: Bytes
   line: Value
 }): Value[] => [194, fields.pid, fields.line]
 
-/** `p2pledger.vault.proxy_wire.DraftProxyRead` */
+/** `p2pledger.records.wire.proxy_wire.DraftProxyRead` */
 export const encodeDraftProxyRead = (fields: {
   pid: Bytes
   windows: ReadonlyArray<Value>
 }): Value[] => [267, fields.pid, fields.windows]
 
-/** `p2pledger.vault.proxy_wire.ListNotesAsProxy` */
+/** `p2pledger.records.wire.proxy_wire.ListNotesAsProxy` */
 export const encodeListNotesAsProxy = (fields: {
   pid: Bytes
 }): Value[] => [268, fields.pid]
 
-/** `p2pledger.vault.rights_wire.PatientNote` */
+/** `p2pledger.records.wire.rights_wire.PatientNote` */
 export const encodePatientNote = (fields: {
   pid: Bytes
   id: Bytes
@@ -183,14 +183,14 @@ export const encodePatientNote = (fields: {
   proxy?: Bytes | null
 }): Value[] => [285, fields.pid, fields.id, fields.text, fields.isSensitive, fields.language, fields.proxy ?? null]
 
-/** `p2pledger.vault.rights_wire.DisputedRecord` */
+/** `p2pledger.records.wire.rights_wire.DisputedRecord` */
 export const encodeDisputedRecord = (fields: {
   title: string
   name: string
   stored: Value | null
 }): Value[] => [fields.title, fields.name, fields.stored]
 
-/** `p2pledger.vault.rights_wire.CorrectionRequest` */
+/** `p2pledger.records.wire.rights_wire.CorrectionRequest` */
 export const encodeCorrectionRequest = (fields: {
   pid: Bytes
   id: Bytes
@@ -199,28 +199,28 @@ export const encodeCorrectionRequest = (fields: {
   proxy?: Bytes | null
 }): Value[] => [286, fields.pid, fields.id, fields.record, fields.text, fields.proxy ?? null]
 
-/** `p2pledger.vault.rights_wire.AddNote` */
+/** `p2pledger.records.wire.rights_wire.AddNote` */
 export const encodeAddNote = (fields: {
   sealed: Bytes
 }): Value[] => [285, fields.sealed]
 
-/** `p2pledger.vault.rights_wire.RequestCorrection` */
+/** `p2pledger.records.wire.rights_wire.RequestCorrection` */
 export const encodeRequestCorrection = (fields: {
   sealed: Bytes
 }): Value[] => [286, fields.sealed]
 
-/** `p2pledger.vault.rights_wire.ListCorrections` */
+/** `p2pledger.records.wire.rights_wire.ListCorrections` */
 export const encodeListCorrections = (fields: {
   pid: Bytes
   start: number
 }): Value[] => [287, fields.pid, fields.start]
 
-/** `p2pledger.vault.summary_wire.ListPriorities` */
+/** `p2pledger.records.wire.summary_wire.ListPriorities` */
 export const encodeListPriorities = (fields: {
   pid: Bytes
 }): Value[] => [251, fields.pid]
 
-/** `p2pledger.vault.summary_wire.RecordWindow` */
+/** `p2pledger.records.wire.summary_wire.RecordWindow` */
 export const encodeRecordWindow = (fields: {
   classes: ReadonlyArray<string>
   types: ReadonlyArray<string>
@@ -230,7 +230,7 @@ export const encodeRecordWindow = (fields: {
   isEssential?: boolean
 }): Value[] => [fields.classes, fields.types, fields.skip, fields.count, fields.resourceId ?? null, fields.isEssential ?? false]
 
-/** `p2pledger.vault.wire.FetchRecords` */
+/** `p2pledger.records.wire.wire.FetchRecords` */
 export const encodeFetchRecords = (fields: {
   accessId: Bytes
   salt: Bytes

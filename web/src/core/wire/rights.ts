@@ -5,7 +5,7 @@ import { bytes16, integer, nullable, oneOf, record, tagged } from '../decoding'
 import { bytes, text } from '../rows'
 import { decodeRecordRef, type RecordRef } from './vault'
 
-/** `p2pledger.vault.rights_wire.DisputedRecord` */
+/** `p2pledger.records.wire.rights_wire.DisputedRecord` */
 export interface DisputedRecord {
   title: string
   name: string
@@ -17,7 +17,7 @@ export const decodeDisputedRecord = record<DisputedRecord>({
   stored: nullable(decodeRecordRef),
 })
 
-/** `p2pledger.vault.rights_wire.CorrectionRequest` */
+/** `p2pledger.records.wire.rights_wire.CorrectionRequest` */
 export interface CorrectionRequest {
   tag: 286
   pid: Bytes
@@ -34,7 +34,7 @@ export const decodeCorrectionRequest = tagged<CorrectionRequest>(286, {
   proxy: nullable(bytes16),
 })
 
-/** `p2pledger.vault.rights_wire.CorrectionAnswer` */
+/** `p2pledger.records.wire.rights_wire.CorrectionAnswer` */
 export interface CorrectionAnswer {
   verdict: 'annotated' | 'corrected' | 'refused'
   text: string
@@ -48,7 +48,7 @@ export const decodeCorrectionAnswer = record<CorrectionAnswer>({
   timeMs: integer,
 })
 
-/** `p2pledger.vault.rights_wire.Correction` */
+/** `p2pledger.records.wire.rights_wire.Correction` */
 export interface Correction {
   request: CorrectionRequest
   timeMs: number
@@ -60,7 +60,7 @@ export const decodeCorrection = record<Correction>({
   answer: nullable(decodeCorrectionAnswer),
 })
 
-/** `p2pledger.vault.rights_wire.CorrectionsReply` */
+/** `p2pledger.records.wire.rights_wire.CorrectionsReply` */
 export interface CorrectionsReply {
   tag: 287
   sealed: Bytes
@@ -71,7 +71,7 @@ export const decodeCorrectionsReply = tagged<CorrectionsReply>(287, {
   total: integer,
 })
 
-/** `p2pledger.http.portal_wire.PortalAnswer` */
+/** `p2pledger.service.http.portal_wire.PortalAnswer` */
 export interface PortalAnswer {
   status: number
   body: Bytes

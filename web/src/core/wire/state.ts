@@ -726,7 +726,7 @@ export const decodeErasure = record<Erasure>({
   certified: list(row),
 })
 
-/** `p2pledger.threshold.long_term.ThresholdKey` */
+/** `p2pledger.health.threshold.long_term.ThresholdKey` */
 export interface ThresholdKey {
   keyEpoch: number
   shareEpoch: number

@@ -4,7 +4,7 @@ import { list, nullable, record, tagged, tuple } from '../decoding'
 import { text } from '../rows'
 import { decodeRecordRef, type RecordRef } from './vault'
 
-/** `p2pledger.vault.summary_wire.PrioritiesReply` */
+/** `p2pledger.records.wire.summary_wire.PrioritiesReply` */
 export interface PrioritiesReply {
   tag: 251
   alerts: Array<RecordRef>
@@ -15,7 +15,7 @@ export const decodePrioritiesReply = tagged<PrioritiesReply>(251, {
   latest: list(decodeRecordRef),
 })
 
-/** `p2pledger.vault.summary_wire.RecordOrigin` */
+/** `p2pledger.records.wire.summary_wire.RecordOrigin` */
 export interface RecordOrigin {
   ref: RecordRef
   server: string

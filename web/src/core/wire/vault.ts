@@ -5,7 +5,7 @@ import { boolean, bytes16, bytes32, integer, list, nullable, oneOf, record, tagg
 import { bytes, text } from '../rows'
 import { decodeNamedReader, decodeRestrict, type NamedReader, type Restrict } from './state'
 
-/** `p2pledger.vault.details_wire.Requestor` */
+/** `p2pledger.records.wire.details_wire.Requestor` */
 export interface Requestor {
   organisation: Bytes
   did: Bytes | null
@@ -23,7 +23,7 @@ export const decodeRequestor = record<Requestor>({
   address: text,
 })
 
-/** `p2pledger.vault.details_wire.AccessDetail` */
+/** `p2pledger.records.wire.details_wire.AccessDetail` */
 export interface AccessDetail {
   id: Bytes
   pid: Bytes
@@ -57,7 +57,7 @@ export const decodeAccessDetail = record<AccessDetail>({
   isJournalled: boolean,
 })
 
-/** `p2pledger.vault.details_wire.DetailsReply` */
+/** `p2pledger.records.wire.details_wire.DetailsReply` */
 export interface DetailsReply {
   tag: 100
   details: Array<AccessDetail>
@@ -68,7 +68,7 @@ export const decodeDetailsReply = tagged<DetailsReply>(100, {
   total: integer,
 })
 
-/** `p2pledger.vault.effects_wire.AudienceRow` */
+/** `p2pledger.records.wire.effects_wire.AudienceRow` */
 export interface AudienceRow {
   reader: NamedReader | null
   organisation: Bytes | null
@@ -82,7 +82,7 @@ export const decodeAudienceRow = record<AudienceRow>({
   namedIn: nullable(bytes),
 })
 
-/** `p2pledger.vault.effects_wire.SightRow` */
+/** `p2pledger.records.wire.effects_wire.SightRow` */
 export interface SightRow {
   extents: ['all' | 'none' | 'some', 'all' | 'none' | 'some']
   otherwise: ['all' | 'none' | 'some', 'all' | 'none' | 'some']
@@ -96,7 +96,7 @@ export const decodeSightRow = record<SightRow>({
   limitedBy: list(bytes),
 })
 
-/** `p2pledger.vault.effects_wire.EffectRow` */
+/** `p2pledger.records.wire.effects_wire.EffectRow` */
 export interface EffectRow {
   audience: AudienceRow
   purposes: Array<string>
@@ -110,7 +110,7 @@ export const decodeEffectRow = record<EffectRow>({
   before: nullable(decodeSightRow),
 })
 
-/** `p2pledger.vault.effects_wire.Conversion` */
+/** `p2pledger.records.wire.effects_wire.Conversion` */
 export interface Conversion {
   consentId: Bytes
   restrictions: Array<Restrict>
@@ -120,7 +120,7 @@ export const decodeConversion = record<Conversion>({
   restrictions: list(decodeRestrict),
 })
 
-/** `p2pledger.vault.effects_wire.EffectsReply` */
+/** `p2pledger.records.wire.effects_wire.EffectsReply` */
 export interface EffectsReply {
   tag: 184
   rows: Array<EffectRow>
@@ -135,7 +135,7 @@ export const decodeEffectsReply = tagged<EffectsReply>(184, {
   replacingDefault: list(bytes),
 })
 
-/** `p2pledger.vault.effects_wire.PreviewReply` */
+/** `p2pledger.records.wire.effects_wire.PreviewReply` */
 export interface PreviewReply {
   tag: 185
   changes: Array<EffectRow>
@@ -152,7 +152,7 @@ export const decodePreviewReply = tagged<PreviewReply>(185, {
   breakGlass: nullable(oneOf('named', 'never', 'policy')),
 })
 
-/** `p2pledger.vault.effects_wire.VisitsReply` */
+/** `p2pledger.records.wire.effects_wire.VisitsReply` */
 export interface VisitsReply {
   tag: 186
   visits: Array<Array<Bytes>>
@@ -163,7 +163,7 @@ export const decodeVisitsReply = tagged<VisitsReply>(186, {
   unclear: list(bytes16),
 })
 
-/** `p2pledger.vault.effects_wire.EssentialsReply` */
+/** `p2pledger.records.wire.effects_wire.EssentialsReply` */
 export interface EssentialsReply {
   tag: 187
   classes: Array<Bytes>
@@ -172,7 +172,7 @@ export const decodeEssentialsReply = tagged<EssentialsReply>(187, {
   classes: list(bytes16),
 })
 
-/** `p2pledger.vault.effects_wire.RecordHandlesReply` */
+/** `p2pledger.records.wire.effects_wire.RecordHandlesReply` */
 export interface RecordHandlesReply {
   tag: 473
   records: Array<Array<Bytes>>
@@ -191,7 +191,7 @@ export const decodeRecordRef = record<RecordRef>({
   index: integer,
 })
 
-/** `p2pledger.vault.privacy_wire.AccessScope` */
+/** `p2pledger.records.wire.privacy_wire.AccessScope` */
 export interface AccessScope {
   salt: Bytes
   records: Array<RecordRef>
@@ -201,7 +201,7 @@ export const decodeAccessScope = record<AccessScope>({
   records: list(decodeRecordRef),
 })
 
-/** `p2pledger.vault.privacy_wire.ScopeReply` */
+/** `p2pledger.records.wire.privacy_wire.ScopeReply` */
 export interface ScopeReply {
   tag: 191
   scope: AccessScope | null

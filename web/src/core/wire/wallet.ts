@@ -4,7 +4,7 @@ import { type Bytes } from '../bytes'
 import { nullable, tagged } from '../decoding'
 import { bytes } from '../rows'
 
-/** `p2pledger.vault.wallet_wire.WalletCopyReply` */
+/** `p2pledger.records.wire.wallet_wire.WalletCopyReply` */
 export interface WalletCopyReply {
   tag: 266
   sealed: Bytes | null

@@ -1,4 +1,4 @@
-/** The carer's side: for whom she acts, and what she may do for each (p2pledger/health_wire/patient_api.py). */
+/** The carer's side: for whom she acts, and what she may do for each (p2pledger/health/wire/patient_api.py). */
 
 import { type Bytes, equal, fail, hex, random } from '../../core/bytes'
 import { type CarePlace, type Power } from '../../core/care-links'

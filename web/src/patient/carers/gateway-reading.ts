@@ -14,7 +14,7 @@ import { postToGateway } from '../sources'
 import type { Appointment } from './appointments'
 import { type InTurn, submitAccess } from './reading'
 
-/** The tags of p2pledger/http/federation_wire.py. */
+/** The tags of p2pledger/service/http/federation_wire.py. */
 const [ASK_RECORDS, SEALED_PAGE, ASK_CHART] = [1, 3, 4]
 /** If records change while the chain decides, the gateway makes a new offer. */
 const OFFERS_MAX = 3

@@ -1,3 +1,3 @@
-/** The sentences about downloads, notes and corrections, from p2pledger/i18n/rights. */
+/** The sentences about downloads, notes and corrections, from p2pledger/health/i18n/rights. */
 
 export { rightsWords } from '../../clinical/words'

@@ -1,0 +1,1 @@
+"""What else a consortium can keep on the ledger: clinical trials, medicines and vital signs."""

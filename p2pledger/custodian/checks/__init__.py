@@ -1,0 +1,1 @@
+"""The checks that `p2pledger doctor` runs on its own member. `member.py` lists them."""

@@ -1,0 +1,107 @@
+"""`doctor`'s checks of the copies: the validators' copies of the logs, and this member's newest backup."""
+
+import trio
+
+from p2pledger.client.doctor import DoctorFinding
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.line_copies import line_status, summary
+from p2pledger.client.plurals import counted
+from p2pledger.client.requests import FAULTS
+from p2pledger.custodian.backup.member import BackupFolder
+from p2pledger.custodian.backup.vault import Backups
+from p2pledger.custodian.checks.backups import lacks_keys
+from p2pledger.custodian.checks.checkup import Checkup
+from p2pledger.home.home import Home
+from p2pledger.node.home.last_backup import DEPOSIT_KEYS, LastBackup, key_hashes, keys_lacking, read_last_backup
+from p2pledger.primitives.errors import P2PLedgerError
+
+_ANSWER_S = 5.0
+_OVERDUE_MS = 2 * 24 * 3600 * 1000
+
+
+async def check_log_copies(home: Home, ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Count the complete copies of the logs. Each node reports its own missing lines with its other problems."""
+    health = Checkup(home.card.name)
+    if ledger is None:
+        return health
+    try:
+        with trio.fail_after(_ANSWER_S):
+            status = await line_status(ledger)
+    except FAULTS as error:
+        health.note(f"the copies of the logs were not counted: {error}", "run 'p2pledger node lines status'")
+        return health
+    if status is None or not status.has_line_store or status.own not in status.validators:
+        return health
+    health.summary["logs"] = summary(status)
+    may_hold_all = sum(one.holds_all is not False for one in status.validators)
+    if may_hold_all < status.copies_needed:
+        reason = f"too few validators hold all lines of the patients' logs: they are {summary(status)}"
+        remedy = "keep every disk and every backup until 'p2pledger node lines status' shows more complete copies"
+        health.findings.append(DoctorFinding(None, reason, remedy))
+    if status.own.lost and not status.own.holds_all and not status.own.missing:
+        health.fail(
+            "its node has accepted the loss of log lines that another validator still has",
+            "get a backup from that member, and run 'p2pledger node lines import --unproven' with it",
+        )
+    elif status.own.lost:
+        health.note(
+            f"its node lacks {counted(status.own.lost, 'log line')}, accepted as lost; patients see a marked gap",
+            "if a backup or an archive turns up, run 'p2pledger node lines import' with it",
+        )
+    return health
+
+
+async def check_last_backup(home: Home, _ledger: LedgerClient | None, now_ms: int) -> Checkup:
+    """Fail if the newest backup is overdue, was incomplete, or lacks a key that the home has now."""
+    health = Checkup(home.card.name)
+    try:
+        if home.config.backup.to:
+            _check_schedule(health, home, now_ms)
+        last = read_last_backup(home.layout) or _unrecorded_backup(home)
+        lacking = [] if last is None else keys_lacking(last.keys, home.layout.root)
+    except (P2PLedgerError, OSError) as error:
+        health.fail(f"its newest backup cannot be checked: {error}", "run 'p2pledger member backup' again")
+        return health
+    if last is None:
+        return health
+    remedy = f"run 'p2pledger {last.command} backup' again, and renew any off-site copy"
+    needed = [name for name in lacking if not name.startswith(DEPOSIT_KEYS)]
+    if problems := [*last.problems, *([lacks_keys(needed)] if needed else [])]:
+        health.fail(f"its newest backup, {last.folder}, would not restore it fully: {'; '.join(problems)}", remedy)
+    elif lacking:
+        health.note(f"its newest backup lacks a newer deposit key: {', '.join(lacking)}", remedy)
+    return health
+
+
+async def check_backup_keys(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Fail if the keys of the vault's backups are inside the backup folder, so that no copy of that folder is right."""
+    health = Checkup(home.card.name)
+    if home.layout.vault_backups.is_dir():
+        backups = Backups(home.layout.vault_backups)
+        for folder in await trio.to_thread.run_sync(backups.keys_beside_records, abandon_on_cancel=True):
+            health.fail(
+                f"its backups have their keys beside them, in {folder}. No erasure reaches a tape with those keys, and "
+                "a tape without them has no readable vault",
+                "name a folder at another site in backup.keys or with --keys, and make a backup. Then delete "
+                f"{folder}, and its line in {backups.key_folder_list}",
+            )
+    return health
+
+
+def _check_schedule(health: Checkup, home: Home, now_ms: int) -> None:
+    """Every backup of a member has one of its vault, even if that is empty. Before the first, the home's age counts."""
+    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
+    if now_ms - (sets[-1].created_ms if sets else home.layout.card.stat().st_mtime * 1000) > _OVERDUE_MS:
+        remedy = "run 'p2pledger member backup', and read the log of p2pledger-backup"
+        health.fail("the nightly backup has not been made for more than two days", remedy)
+    elif not sets:
+        health.note("its first backup has not been made yet", "run 'p2pledger member backup', or wait a night")
+
+
+def _unrecorded_backup(home: Home) -> LastBackup | None:
+    """Find a backup by release 0.3.0, which left no record, beside the newest backup of the vault."""
+    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
+    for root in dict.fromkeys(one.path.parent.parent for one in reversed(sets)):
+        for backup in BackupFolder(root, root / "keys").backups()[-1:]:
+            return LastBackup("member", str(backup), key_hashes(backup / "home"))
+    return None

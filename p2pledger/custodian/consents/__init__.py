@@ -1,0 +1,1 @@
+"""What a hospital keeps beside the chain's consents and proxies: cards, proposals and explanations."""

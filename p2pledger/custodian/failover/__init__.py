@@ -1,0 +1,1 @@
+"""Serve a custodian's readers from another member's replica while that custodian is down."""

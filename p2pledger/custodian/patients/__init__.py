@@ -1,0 +1,1 @@
+"""Who a hospital's patients are: identifiers, enrolment, the registration desk, merges and deaths."""

@@ -1,0 +1,151 @@
+"""Decide which identity the patient of an admission message has, and which identities a merge message names.
+
+A record number says who a patient is. Any other identifier can be shared, mistyped or a placeholder, so it never joins
+two records: they stay apart, and go to the desk's review list.
+"""
+
+from dataclasses import dataclass, replace
+
+from p2pledger.custodian.patients.details import PatientRecord, is_placeholder
+from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld
+from p2pledger.custodian.patients.enrolment_rows import ELSEWHERE, EnrolmentRows
+from p2pledger.custodian.patients.index import Identifier
+from p2pledger.custodian.patients.reviews import Review
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import Bytes16
+
+_AMBIGUOUS = "this identifier does not tell one patient from another; name the patient by a record number"
+_SOMEBODY_ELSE = (
+    "the patient with this number has another name and date of birth. Check the number, or send the corrected name in "
+    "an A08 first"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Admissions:
+    """Applies admission messages inside one database transaction. All methods raise InvalidInput."""
+
+    patients: EnrolmentRows
+
+    def admit(self, record: PatientRecord) -> Bytes16:
+        """Return a patient's pid, enrolling them if they are new. Raises EnrolmentHeld too."""
+        patients, key = self.patients, (record.numbers or record.identifiers)[0]
+        patients.details.note_record_systems(record.record_systems)
+        if patients.hold.has_lost_any():
+            patients.find_again(record.identifiers)
+        if patients.index.find(key) is not None and patients.own(key) is None:
+            raise InvalidInput(ELSEWHERE)
+        pid = self._by_number(record) if record.numbers else self._without_number(record)
+        if pid is None and patients.hold.is_held():
+            raise EnrolmentHeld
+        may_rename = record.is_correction and not is_placeholder(key[1])
+        if pid is not None and not may_rename and patients.details.of(pid).is_somebody_else(record.person):
+            raise InvalidInput(_SOMEBODY_ELSE)
+        pid = pid or patients.new_pid(key)
+        self._update_identifiers(pid, record)
+        patients.details.withdraw(pid, record.withdrawn_details if record.is_correction else frozenset())
+        patients.update_details(pid, record.person)
+        patients.twins.check_numbers(pid, record.identifiers)
+        return pid
+
+    def report_death(self, record: PatientRecord, evidence: bytes, day: str) -> Bytes16:
+        """Note a patient's death, unless the number belongs to somebody of another name and birth."""
+        known = self.patients.own((record.numbers or record.identifiers)[0])
+        if known is not None and self.patients.details.of(known).is_somebody_else(record.person):
+            raise InvalidInput(_SOMEBODY_ELSE)
+        pid = self.admit(record)
+        self.patients.deaths.note(pid, evidence, day)
+        return pid
+
+    def merge(self, survivor: PatientRecord, duplicate: PatientRecord) -> list[bytes]:
+        """Merge two records, and return their pids. If both have the same number, only other identifiers change."""
+        pid, others = self._identities(replace(survivor, is_correction=True), duplicate)
+        for other in others:
+            self.patients.decide(pid, other, is_merged=True)
+        return [pid, *others]
+
+    def separate(self, survivor: PatientRecord, duplicate: PatientRecord) -> list[bytes]:
+        """Undo a merge, and return the pids. If the two would remain one person, nothing may be committed."""
+        pid, others = self._identities(survivor, duplicate)
+        if not others or pid in others:
+            raise InvalidInput(
+                "both records have the same identity; the desk can part it with 'p2pledger patient split'"
+            )
+        for other in others:
+            self.patients.decide(pid, other, is_merged=False)
+        if not {*others}.isdisjoint(self.patients.merges.group(pid)):
+            raise InvalidInput("these two are merged through a third record; unlink the records that were merged")
+        return [pid, *others]
+
+    def link(self, first: PatientRecord, second: PatientRecord) -> list[bytes]:
+        """Put two records on the review list, with each one's restrictions holding for both. Return their pids."""
+        pid, others = self._identities(first, second)
+        for other in others:
+            for pair in ((other, pid), (pid, other)):
+                self.patients.reviews.add(Review(*pair, "linked"), inherits=True)
+        return [pid, *others]
+
+    def _identities(self, survivor: PatientRecord, duplicate: PatientRecord) -> tuple[Bytes16, list[Bytes16]]:
+        """Return the survivor's pid, and those of the duplicate's numbers. Both are enrolled if necessary."""
+        named = duplicate.numbers or duplicate.identifiers
+        # Senders often list the duplicate's number among the survivor's identifiers as well.
+        renumbered = {system for system, value in survivor.identifiers if (system, value) not in named}
+        retired = [one for one in named if one not in survivor.identifiers or one[0] in renumbered]
+        others = []
+        if survivor.numbers and not duplicate.numbers:
+            others = [holder for one in retired if (holder := self._holder_without_number(one, survivor))]
+        elif retired:
+            first = self.admit(replace(duplicate, identifiers=retired))
+            others = [
+                first,
+                *(self.admit(PatientRecord([one], record_systems=duplicate.record_systems)) for one in retired),
+            ]
+        kept = [one for one in survivor.identifiers if one not in retired]
+        return self.admit(replace(survivor, identifiers=kept)), [*dict.fromkeys(others)]
+
+    def _holder_without_number(self, identifier: Identifier, survivor: PatientRecord) -> Bytes16 | None:
+        """Return the duplicate that a merge names without a record number, unless it is the survivor."""
+        holder = self.patients.own(identifier)
+        if holder is None or holder == self.patients.own(survivor.numbers[0]):
+            return None
+        if any(system in survivor.record_systems for system, _ in self.patients.index.identifiers(holder)):
+            raise InvalidInput(_AMBIGUOUS)
+        return holder
+
+    def _by_number(self, record: PatientRecord) -> Bytes16 | None:
+        patients = self.patients
+        if (pid := patients.own(record.numbers[0]) or patients.holder_under_other_name(record.numbers[:1])) is not None:
+            return pid
+        holders = filter(None, map(patients.own, record.identifiers))
+        pid = next((one for one in holders if patients.is_record_of(one, record.identifiers, record.person)), None)
+        return pid or patients.listed_holder(record.numbers[0], record.person)
+
+    def _without_number(self, record: PatientRecord) -> Bytes16 | None:
+        patients = self.patients
+        holders = {one: pid for one in record.identifiers if (pid := patients.own(one)) is not None}
+        pid = next(iter(holders.values()), None)
+        if pid is None:
+            return None
+        is_one_person = {*holders.values()} <= {pid, *patients.merges.group(pid)}
+        is_shared = any(patients.reviews.is_shared(*one) for one in holders.items())
+        if not is_one_person or is_shared or patients.details.of(pid).is_somebody_else(record.person):
+            raise InvalidInput(_AMBIGUOUS)
+        return pid
+
+    def _update_identifiers(self, pid: Bytes16, record: PatientRecord) -> None:
+        """Enter the identifiers that are free. An identity never gets a second record number in one system."""
+        patients = self.patients
+        held = patients.index.identifiers(pid)
+        if record.is_correction and record.numbers:
+            replaced = {*record.withdrawn, *(system for system, _ in record.identifiers)} - record.record_systems
+            patients.drop(pid, [one for one in held if one[0] in replaced and one not in record.identifiers])
+        numbered = {system.removesuffix("/") for system, _ in held}
+        for one in sorted(record.identifiers, key=lambda one: one not in held):
+            is_second = one[0] in record.record_systems and one[0].removesuffix("/") in numbered
+            if patients.index.find(one) is None and not is_second:
+                patients.enter(pid, [one])
+            elif (holder := patients.own(one)) is not None and holder != pid:
+                is_earlier = is_second and not patients.details.of(holder).is_somebody_else(record.person)
+                review = Review(pid, holder, "earlier number" if is_earlier else "shared identifier", one)
+                patients.reviews.add(review, inherits=is_earlier)
+            numbered.add(one[0].removesuffix("/"))

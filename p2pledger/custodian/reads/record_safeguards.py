@@ -1,0 +1,70 @@
+"""Apply the rules that depend on a record's type or links, which its leaf does not state, so the chain cannot.
+
+Both a vault's listings and the records that it hands out pass through here, so the rules hold at every way in.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+import trio
+from msgspec import structs
+
+from p2pledger.custodian.reads.chart_wholes import ChartWholes, Wholes
+from p2pledger.custodian.reads.reader_judge import ReaderJudge
+from p2pledger.custodian.reads.related_classes import Related, RelatedClasses
+from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, PolicyException
+from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.records.manifest import ManifestEntry
+from p2pledger.records.vault import Vault
+from p2pledger.records.wholes import Whole
+from p2pledger.wallet.keyring import Custodian
+
+
+@dataclass(frozen=True, slots=True)
+class RecordSafeguards:
+    """The safeguards for one reader, patient and purpose. None applies to the patient, a proxy or an emergency."""
+
+    pid: bytes
+    classes: RelatedClasses | None = None
+    """None if no consent is limited by class or compartment."""
+    wholes: Wholes = field(default_factory=dict)
+
+    @staticmethod
+    async def of(
+        judge: ReaderJudge, purpose: Purpose, custodian: Custodian | None, vault: Vault, links: ChartWholes
+    ) -> "RecordSafeguards":
+        """Return the safeguards. A failover replica has no `custodian`."""
+        pid = judge.held.pid
+        if judge.who.reader is None or purpose == "BTG":
+            return RecordSafeguards(pid)
+        terms = [one.terms for one in with_exclusions(judge.held) if one.revoked is None]
+        scopes: list[ConsentGrant | PolicyException] = [*terms, *(part for one in terms for part in one.exceptions)]
+        is_limited = any(one.classes is not None or one.compartments is not None for one in scopes)
+        excluded = Whole.excluded_by(with_exclusions(judge.held))
+        wholes = await trio.to_thread.run_sync(links.of, pid, excluded) if excluded else {}
+        if not is_limited:
+            classes = None
+        elif custodian is None:
+            classes = await trio.to_thread.run_sync(RelatedClasses.at_replica, vault, pid, scopes)
+        else:
+            classes = RelatedClasses.at_custodian(custodian, pid)
+        return RecordSafeguards(pid, classes, wholes)
+
+    @property
+    def apply(self) -> bool:
+        """Whether any safeguard applies."""
+        return self.classes is not None or bool(self.wholes)
+
+    def related(self, entry: ManifestEntry) -> Related:
+        """Return the handles that the consents must allow beside a record's own."""
+        return Related() if self.classes is None else self.classes.of(entry)
+
+
+def in_compartments(request: AccessRequest, related: Iterable[Related]) -> AccessRequest:
+    """Return a request as restrictions must see it.
+
+    A permission need not cover the related compartments, because it can only list those that the chart has.
+    """
+    further = (handle for one in related for handle in one.compartments)
+    return structs.replace(request, compartments=tuple(dict.fromkeys((*request.compartments, *further))))

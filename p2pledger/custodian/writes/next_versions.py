@@ -1,0 +1,138 @@
+"""Work out a vault record's next version, with the protection and the hidden parts that its writer knows nothing of."""
+
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from p2pledger.custodian.ingest.chart_labels import ChartLabeller, Stored
+from p2pledger.custodian.ingest.corrections import restrictions_on
+from p2pledger.custodian.ingest.seal import IngestContext
+from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.health.fhir.editing import editable, edited, with_links
+from p2pledger.health.fhir.kept_protection import (
+    is_same_content,
+    keep_labels,
+    keep_restrictions,
+    keep_sensitivity,
+    keep_visit,
+)
+from p2pledger.health.fhir.reduced_stays import restored
+from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.version_history import Lineage, last_versions
+from p2pledger.records.wholes import Whole, restricts_by_origin
+from p2pledger.records.wire.custodian_wire import BAD_PATCH, PatchRecord
+
+NextVersion = tuple[RecordRef, bytes | None]
+"""The version that is replaced, and the new one, or None if they are the same."""
+
+
+@dataclass(frozen=True, slots=True)
+class NextVersions:
+    """Prepares updates in one patient's chart. All methods block, and raise Rejected or InvalidInput."""
+
+    pid: bytes
+    context: IngestContext
+    labeller: ChartLabeller
+    wholes: ChartWholes
+
+    def revised(self, item: ExtractedResource, read: RecordRef) -> NextVersion:
+        """Prepare the update of a writer who has read this version, which may be the reduced copy of a stay."""
+        shown = self._held(read)
+        original = shown[1].original
+        if shown[1].media_type != FHIR_JSON or not (original or restricts_by_origin(self.context.consents[self.pid])):
+            return read, item.data
+        earlier, data = self._finished(*self._with_hidden_parts(shown, item.data))
+        if data is None and Lineage(self.labeller.vault.chart(self.pid)).later(earlier) is not None:
+            raise Rejected(Code.E_STATE, f"record {earlier} has a newer version already")
+        return earlier, data
+
+    def corrected(self, item: ExtractedResource, version: str) -> NextVersion:
+        """Prepare a declared source's update."""
+        held = self._latest(item.resource_type, str(item.resource.get("id")), version)
+        return self._from_source(held, item.data)
+
+    def patched(self, request: PatchRecord) -> NextVersion:
+        """Prepare a declared source's patch, which must not depend on what the record says."""
+        try:
+            from p2pledger.health.fhir.patching.patches import BadPatch, RecordPatch, require_no_new_flaws
+        except ModuleNotFoundError as error:
+            raise Rejected(Code.E_FORMAT, "to apply patches, the vault service needs the extra 'gateway'") from error
+        held = self._latest(request.resource_type, request.resource_id, request.version)
+        before = msgspec.json.encode(self._open(held))
+        try:
+            if (patch := RecordPatch.parse(request.patch)).reads_values:
+                raise Rejected(Code.E_SCOPE, "a source's patch cannot compare or copy values")
+            require_no_new_flaws(before, data := patch.applied_to(before))
+        except BadPatch as error:
+            raise Rejected(Code.E_FHIR_INVALID, f"{BAD_PATCH}{error}") from error
+        if editable(data).get("id") != request.resource_id:
+            raise Rejected(Code.E_FHIR_INVALID, f"{BAD_PATCH}A patch cannot change a record's id.")
+        return self._from_source(held, data)
+
+    def readable(self, read: RecordRef, written: RecordRef) -> RecordRef:
+        """Return the new version as its writer will read it: its reduced copy, if the writer has read no more."""
+        entry = self._held(written)[1]
+        if entry.resource_type != "Encounter" or entry.labels == self._held(read)[1].labels:
+            return written
+        lineage = Lineage(self.labeller.vault.chart(self.pid))
+        copies = (one for one in lineage.copies([written]) if lineage.later(one) is None)
+        return next((one for one in copies if self._held(one)[1].labels != entry.labels), written)
+
+    def _with_hidden_parts(self, shown: Stored, data: bytes) -> tuple[Stored, dict[str, Any], dict[str, Any]]:
+        """Return the record that an edit of `shown` replaces, its content, and its whole new content."""
+        original = shown[1].original
+        held = shown if original is None else self._held(original)
+        stored, new = self._open(held), _linked(data, held)
+        return held, stored, new if original is None else restored(stored, self._open(shown), new)
+
+    def _from_source(self, named: Stored, data: bytes) -> NextVersion:
+        held, stored, new = self._with_hidden_parts(named, data)
+        manifest, entry = held
+        keep_labels(stored, new)
+        keep_visit(stored, new)
+        if entry.labels != ("N",):
+            item = edited(new)
+            (labels,) = self.labeller.arrival(self.pid, [item], {manifest.ref(entry.index)}).judged.labels
+            lost = {*entry.labels} - {*labels}
+            keep_sensitivity(stored, new, lost if labels == ("N",) else lost - {"R"})
+        return self._finished(held, stored, new)
+
+    def _finished(self, held: Stored, stored: dict[str, Any], new: dict[str, Any]) -> NextVersion:
+        (manifest, entry), consents = held, self.context.consents[self.pid]
+        earlier, excluded = manifest.ref(entry.index), Whole.excluded_by(consents)
+        if restricts_by_origin(consents):
+            wholes = self.wholes.of(self.pid, excluded) if excluded else {}
+            keep_restrictions(stored, new, restrictions_on(held, self.context, wholes))
+        return earlier, None if is_same_content(stored, new) else msgspec.json.encode(new)
+
+    def _latest(self, kind: str, identifier: str, version: str) -> Stored:
+        """Return a record's latest version, or its reduced copy if that is the version which the source has read."""
+        chart, name = [*self.labeller.vault.chart(self.pid)], (kind, identifier, FHIR_JSON)
+        held = [
+            one.ref(x.index) for one, x in last_versions(chart) if (x.resource_type, x.fhir_id, x.media_type) == name
+        ]
+        if not held:
+            raise Rejected(Code.E_NOT_FOUND, "the patient has no such record")
+        named = (
+            x for x in (*held, *Lineage(chart).copies(held)) if version == record_handle(x.batch_id, x.index).hex()
+        )
+        if len(meant := [*named] if version else held) != 1:
+            raise Rejected(Code.E_STATE, "the request does not name the latest version of one record")
+        return self._held(meant[0])
+
+    def _held(self, ref: RecordRef) -> Stored:
+        manifest = self.labeller.vault.manifest(ref.batch_id)
+        if manifest.pid != self.pid:
+            raise Rejected(Code.E_NOT_FOUND, f"record {ref} is not in this patient's chart")
+        return manifest, manifest.entry(ref.index)
+
+    def _open(self, held: Stored) -> dict[str, Any]:
+        return _linked(self.labeller.vault.open_entry(*held), held) | {"id": held[1].as_served().fhir_id}
+
+
+def _linked(data: bytes, held: Stored) -> dict[str, Any]:
+    resource: dict[str, Any] = with_links(editable(data), held[0].links.get(held[1].index, {}))
+    return resource

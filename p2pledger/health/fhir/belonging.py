@@ -1,0 +1,192 @@
+"""Work out which records belong to a visit or to another record, so that they are hidden with it.
+
+This follows the references along which labels spread (`inheritance`), with one difference. A label reaches whatever
+could reveal it, but a restriction covers only what exists for nothing else: a blood sample that a visible test uses too
+stays visible. docs/consents.md has a table of examples.
+
+Callers supply the records, and say which of them the patient has named.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TypeVar
+
+from p2pledger.health.fhir.code_tables import codings
+from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
+from p2pledger.health.fhir.inheritance import Link, RecordLinks, links, links_in, spread_to_heirs, steps_from_referrer
+from p2pledger.health.fhir.origins import UNKNOWN, visit_references
+from p2pledger.health.fhir.spans import ExtractedResource
+
+M = TypeVar("M")
+LETTERS = frozenset({"DocumentReference", "Composition"})
+_ORDERED = frozenset({"Observation", "DiagnosticReport", "ImagingStudy", "Specimen", "Procedure", "Media"})
+_DESCRIBING = {"Provenance": "target", "DocumentManifest": "content", "AppointmentResponse": "appointment"}
+"""The types that only describe other records, each with the element that names those."""
+
+
+class Tie(Enum):
+    """What the target of a reference is to the record that has it."""
+
+    VISIT = auto()
+    """Its visit, or the stay that a visit is part of."""
+    ORDER = auto()
+    """The order that it fulfils, whose visit counts because the record names none itself."""
+    VERSION = auto()
+    """The letter that it replaces, transforms, signs or adds to."""
+    SUBJECT = auto()
+    """What it describes, as a SubmissionSet describes a letter."""
+    USE = auto()
+    """Anything else. The target may be a part of the record, as a result is of its report."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecordTies:
+    """All that the graph needs to know about one record."""
+
+    kind: str
+    id: str
+    names: frozenset[str]
+    links: tuple[tuple[Tie, Link], ...] = ()
+    is_lasting: bool = False
+    """Whether it is on the problem list, and so does not exist only for the visits that list it."""
+    is_corrected: bool = False
+    """Whether a correction has taken it out of a hidden visit."""
+
+    @staticmethod
+    def of(item: ExtractedResource) -> "RecordTies":
+        """Classify a record's references. A visit that is given only in words gets the name UNKNOWN."""
+        resource, kind = item.resource, item.resource_type
+        named = (x for one in visit_references(resource) for x in [*links_in(one, "")] or [Link(None, UNKNOWN)])
+        visits = [(Tie.VISIT, Link("Encounter", one.name)) for one in named if one.kind in (None, "Encounter")]
+        others = [one for link in item.derived(links) for one in _ties(item, link)]
+        found = dict.fromkeys((*visits, *(one for one in others if one[0] is not Tie.ORDER or not visits)))
+        is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
+        names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
+        return RecordTies(kind, str(resource.get("id")), names, (*found,), is_lasting, is_corrected)
+
+    def targets(self, *ties: Tie) -> list[Link]:
+        """Return the references of these kinds."""
+        return [link for tie, link in self.links if tie in ties]
+
+
+def _ties(item: ExtractedResource, link: Link) -> Iterator[tuple[Tie, Link]]:
+    kind = item.resource_type
+    if kind in LETTERS and link.element in ("target", "targetReference"):
+        yield Tie.VERSION, Link(link.kind or kind, link.name)
+    elif link.element == _DESCRIBING.get(kind) or (link.element == "item" and _is_submission_set(item)):
+        yield Tie.SUBJECT, link
+    elif link.kind != "Encounter":
+        yield Tie.USE, link
+    if kind in _ORDERED and link.element in ("basedOn", "request") and link.kind in (None, "ServiceRequest"):
+        yield Tie.ORDER, Link("ServiceRequest", link.name)
+
+
+def _is_submission_set(item: ExtractedResource) -> bool:
+    return item.resource_type == "List" and any(x == "submissionset" for _, x in codings(item.resource.get("code")))
+
+
+def may_have_part(whole: str, part: str) -> bool:
+    """Return whether a record of the type `part` can exist only for one of the type `whole` that refers to it."""
+    if part in ("Condition", "Procedure"):
+        return whole == "Encounter"
+    return part != "Encounter" and bool(steps_from_referrer(whole, part, is_wide=False))
+
+
+def may_follow(whole: str, other: str) -> bool:
+    """Return whether a record of the type `other` can describe or replace one of the type `whole`, in any visit."""
+    if other == "AppointmentResponse":
+        return whole == "Appointment"
+    return other in _DESCRIBING or (whole in LETTERS and other in (*LETTERS, "List"))
+
+
+def may_fulfil(order: str, other: str) -> bool:
+    """Return whether a record of the type `other` can take its visit from one of the type `order`."""
+    return order == "ServiceRequest" and other in _ORDERED
+
+
+def _is_part(whole: RecordTies, link: Link, part: RecordTies) -> bool:
+    """A value that is computed from a result, or comments on it, does not make that result its part."""
+    is_listed = link.element in ("result", "hasMember") if part.kind == "Observation" else link.element != "focus"
+    return is_listed and not part.is_lasting and may_have_part(whole.kind, part.kind)
+
+
+class ChartGraph:
+    """The references between some records of one chart. Records are known by their positions."""
+
+    def __init__(self, records: Sequence[RecordTies], current: Mapping[int, int]) -> None:
+        """`current` maps each earlier version to the current one, which alone is the target of references."""
+        self.records, self._current = records, current
+        self._places = defaultdict[str, list[int]](list)
+        for place, record in enumerate(records):
+            for name in () if place in current else record.names:
+                self._places[name].append(place)
+
+    def visits(self, place: int) -> list[str]:
+        """Return the ids of a record's visits, then of those that enclose them. UNKNOWN stands for a missing one."""
+        found, reached = dict[str, None](), [place]
+        for one in reached:  # The list grows while we go through it.
+            if self.records[one].kind == "Encounter":
+                found[self.records[one].id] = None
+            for link in self.records[one].targets(Tie.VISIT):
+                if not (targets := self._resolve(link)):
+                    found |= dict.fromkeys([UNKNOWN] if "|" in link.name else [link.name, UNKNOWN])
+                reached += (target for target in targets if target not in reached)
+        return [*found]
+
+    def is_corrected(self, place: int) -> bool:
+        """Return whether a correction has taken a record, or one of its `visits`, out of a hidden visit."""
+        visits = (one for name in self.visits(place) for one in self._resolve(Link("Encounter", name)))
+        return any(self.records[one].is_corrected for one in (place, *visits))
+
+    def has_several_visits(self, place: int) -> bool:
+        """Return whether a record names more than one visit, as a bill may."""
+        named = self.records[place].targets(Tie.VISIT)
+        return len({one for link in named for one in self._resolve(link) or [-1]}) > 1
+
+    def hidden_with(self, by_name: Callable[[int], set[M]], by_visit: Callable[[int], set[M]]) -> list[set[M]]:
+        """Return the exclusions that reach each record, given those that name it and those that name its `visits`."""
+        places, (parts, followers) = range(len(self.records)), self._edges()
+        # Excluding an Encounter as a single record does not exclude the visit.
+        marks = [set() if self.records[one].kind == "Encounter" else set(by_name(one)) for one in places]
+        independent = {*places}.difference(*parts.values())
+        _spread(marks, parts, followers, independent)
+        for place, record in enumerate(self.records):
+            orders = (one for link in record.targets(Tie.ORDER) for one in self._resolve(link))
+            marks[place].update(by_visit(place), *map(by_visit, orders))
+        _spread(marks, parts, followers, independent.union(x for x in places if self.records[x].targets(Tie.VISIT)))
+        return marks
+
+    def _edges(self) -> tuple[Mapping[int, list[int]], Mapping[int, list[int]]]:
+        """Return each record's parts, and the records that are hidden with it whatever else they belong to."""
+        parts, followers = defaultdict[int, list[int]](list), defaultdict[int, list[int]](list)
+        for earlier, current in self._current.items():
+            followers[current].append(earlier)
+        for place, record in enumerate(self.records):
+            for tie, link, target in ((*one, x) for one in record.links for x in self._resolve(one[1])):
+                if tie in (Tie.SUBJECT, Tie.VERSION):
+                    followers[target].append(place)
+                if tie is Tie.VERSION and place not in self._current:
+                    followers[place].append(target)
+                if tie is Tie.USE and place not in self._current and _is_part(record, link, self.records[target]):
+                    parts[place].append(target)
+        return parts, followers
+
+    def _resolve(self, link: Link) -> list[int]:
+        return [one for one in self._places.get(link.name, ()) if link.kind in (None, self.records[one].kind)]
+
+
+def _spread(
+    marks: list[set[M]], parts: Mapping[int, list[int]], followers: Mapping[int, list[int]], independent: set[int]
+) -> None:
+    """Pass exclusions on to followers, and to the parts that no visible record uses, directly or through others."""
+    spread_to_heirs(marks, followers)
+    in_use = {one for one in independent if not marks[one]}
+    waiting = [*in_use]
+    while waiting:
+        new = {one for one in parts.get(waiting.pop(), ()) if not marks[one] and one not in in_use}
+        in_use |= new
+        waiting += new
+    spread_to_heirs(marks, {whole: [one for one in some if one not in in_use] for whole, some in parts.items()})
+    spread_to_heirs(marks, followers)

@@ -1,0 +1,192 @@
+"""Carry a record's protection over to a new version whose writer knows nothing of it.
+
+Each function changes the new version in place. The gateway uses them in overlay mode, and the custodian for a vault.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from p2pledger.health.fhir.clinical_dates import months_of
+from p2pledger.health.fhir.compartments import class_of
+from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
+from p2pledger.health.fhir.inheritance import links_in
+from p2pledger.health.fhir.origins import author_references, visit_references
+from p2pledger.health.fhir.resources import objects_in
+from p2pledger.health.fhir.sensitivity import LABELS, coding_of, explicit_marks, marks
+from p2pledger.health.fhir.spans import Resource
+from p2pledger.primitives.errors import InvalidInput, Rejected
+
+_VISITS = ("Encounter", "EpisodeOfCare")
+_KIND_OF_VISIT = (
+    *("type", "serviceType", "serviceProvider", "location", "episodeOfCare", "basedOn", "appointment"),
+    *("reasonCode", "reasonReference", "diagnosis", "hospitalization", "contained"),
+)
+_LINKS = (
+    *("diagnosis", "reasonReference", "appointment", "basedOn", "request", "result", "hasMember", "specimen"),
+    *("imagingStudy", "media", "relatesTo"),
+)
+"""The elements by which a record has parts, or belongs to an order or a letter (`belonging`)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Restricted:
+    """The ways in which the patient's restrictions cover a stored record for certain."""
+
+    by_visit: bool
+    by_record: bool
+    by_author: bool
+    by_class: bool
+    periods: Collection[tuple[int, int]]
+    """All of her hidden periods, each as its first and last month."""
+
+
+def may_lift_restriction(stored: Resource, new: Resource) -> bool:
+    """Return whether an update changes anything by which a restriction could cover the record or its parts."""
+    has_moved = _changes_visit(stored, new) or _drops_author(stored, new) or _months(stored) != _months(new)
+    return has_moved or _changes_class(stored, new) or any(_dropped_links(stored, new, name) for name in _LINKS)
+
+
+def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restricted) -> None:
+    """Keep the new version and its parts under the restrictions that cover the stored one. Raises InvalidInput."""
+    _keep_tags(new, codes := corrections_of(stored))  # First, so that a repeated correction is no further change.
+    before, after = _months(stored), _months(new)
+    if restricted.by_visit and _changes_visit(stored, new):
+        codes.append(VISIT)
+    if restricted.by_author and _drops_author(stored, new):
+        codes.append(AUTHOR)
+    if before and any(_overlap(before, one) and not _overlap(after, one) for one in restricted.periods):
+        codes.append(f"{before[0]}-{before[1]}")
+    _keep_tags(new, codes)
+    if restricted.by_class and _changes_class(stored, new) and (kept := _listed(stored, "category")):
+        new["category"] = [*kept, *(one for one in _listed(new, "category") if one not in kept)]  # The first counts.
+    if restricted.by_visit or restricted.by_record or VISIT in codes:
+        for name in _LINKS:
+            if isinstance(stored.get(name), list):
+                _keep(new, name, _dropped_links(stored, new, name))
+            elif _dropped_links(stored, new, name):
+                _keep_omitted(stored, new, [name])
+
+
+def _keep_tags(new: dict[str, Any], codes: Iterable[str]) -> None:
+    _keep_in_meta(new, "tag", ({"system": SYSTEM, "code": one} for one in dict.fromkeys(codes)))
+
+
+def _changes_class(stored: Resource, new: Resource) -> bool:
+    return class_of(stored) != class_of(new)
+
+
+def _changes_visit(stored: Resource, new: Resource) -> bool:
+    return _visits(stored) != _visits(new)
+
+
+def _visits(resource: Resource) -> set[str]:
+    """Name a record's visits, so that relative, absolute and `urn:` references to one visit are equal."""
+    found = set[str]()
+    for one in visit_references(resource):
+        found |= {f"{link.kind or 'Encounter'}/{link.name}" for link in links_in(one, "")} or _targets([one])
+    return found
+
+
+def _drops_author(stored: Resource, new: Resource) -> bool:
+    before, after = _targets(author_references(stored)), _targets(author_references(new))
+    is_contained = any(one.startswith("#") for one in before)
+    return not before <= after or (is_contained and stored.get("contained") != new.get("contained"))
+
+
+def _dropped_links(stored: Resource, new: Resource, name: str) -> list[Any]:
+    def targets_in(value: Any) -> set[str]:
+        found = _targets(one for one, _ in objects_in(value) if "reference" in one or "identifier" in one)
+        return {one for one in found if not one.startswith("#")}  # A contained record goes with its link.
+
+    kept = targets_in(new.get(name))
+    return [one for one in _listed(stored, name) if not targets_in(one) <= kept]
+
+
+def _targets(references: Iterable[Mapping[str, Any]]) -> set[str]:
+    return {str(one.get("reference") or one.get("identifier") or one.get("display")) for one in references}
+
+
+def _months(resource: Resource) -> tuple[int, int] | None:
+    try:
+        return months_of(resource)
+    except Rejected:
+        return None
+
+
+def _overlap(months: tuple[int, int] | None, period: tuple[int, int]) -> bool:
+    return months is not None and months[0] <= period[1] and period[0] <= months[1]
+
+
+def keep_labels(stored: Resource, new: dict[str, Any]) -> None:
+    """Add the security labels of the stored version. Raises InvalidInput."""
+    _keep_in_meta(new, "security", _listed(stored.get("meta"), "security"))
+    _keep_in_meta(new, "tag", filter(marks, _listed(stored.get("meta"), "tag")))
+    _keep(new, "securityLabel", (one for one in _listed(stored, "securityLabel") if marks({"securityLabel": one})))
+    if _strictness(stored) > _strictness(new):
+        new["confidentiality"] = stored["confidentiality"]
+    # Any other label is on a part of the record, such as a contained resource, which the new version may not have.
+    present = explicit_marks(new)
+    parts = {name: value for name, value in stored.items() if name != "confidentiality"}
+    _keep_in_meta(new, "security", (one for key, one in explicit_marks(parts).items() if key not in present))
+
+
+def keep_visit(stored: Resource, new: dict[str, Any]) -> None:
+    """Add the stored version's visit if the new one names none, because the patient may have hidden that visit."""
+    kind = stored["resourceType"]
+    if kind != "DocumentReference":
+        _keep_omitted(stored, new, ("partOf",) if kind == "Encounter" else ("encounter", "context"))
+    elif _listed(stored.get("context"), "encounter") and isinstance(new.setdefault("context", {}), dict):
+        _keep_omitted(stored["context"], new["context"], ("encounter",))
+
+
+def keep_sensitivity(stored: Resource, new: dict[str, Any], lost: Collection[str]) -> None:
+    """Make up for the labels that only the stored version has by its codes and references. Raises InvalidInput.
+
+    A visit keeps the elements that the new version omits. A security label would hide all of its care, and would keep
+    a patient who has left psychiatry off her new ward's list.
+    """
+    labels = [one for one in LABELS.values() if one in lost and one != "N"]
+    if stored["resourceType"] not in _VISITS:
+        _keep_in_meta(new, "security", map(coding_of, labels))
+    elif labels:
+        _keep_omitted(stored, new, _KIND_OF_VISIT)
+
+
+def is_same_content(stored: Resource, new: Resource) -> bool:
+    """Return whether a new version would change nothing but what a server sets by itself."""
+    ignored = {"versionId", "lastUpdated", *(() if _listed(new.get("meta"), "source") else ["source"])}
+
+    def content(resource: Resource) -> Resource:
+        meta = resource.get("meta", {})
+        return {**resource, "meta": {x: meta[x] for x in meta.keys() - ignored} if isinstance(meta, dict) else meta}
+
+    return content(stored) == content(new)
+
+
+def _keep_omitted(stored: Resource, new: dict[str, Any], names: Iterable[str]) -> None:
+    new.update({name: stored[name] for name in names if name in stored and not new.get(name)})
+
+
+def _keep_in_meta(resource: dict[str, Any], name: str, labels: Iterable[Any]) -> None:
+    if wanted := [*labels]:
+        if not isinstance(resource.setdefault("meta", {}), dict):
+            raise InvalidInput("the record's meta is not an object")
+        _keep(resource["meta"], name, wanted)
+
+
+def _keep(parent: dict[str, Any], name: str, labels: Iterable[Any]) -> None:
+    present = _listed(parent, name)
+    if missing := [one for one in labels if one not in present]:
+        parent[name] = present + missing
+
+
+def _listed(parent: object, name: str) -> list[Any]:
+    value = parent.get(name) if isinstance(parent, dict) else None
+    return [one for one in (value if isinstance(value, list) else [value]) if one is not None]
+
+
+def _strictness(resource: Resource) -> int:
+    """Rank a Composition's `confidentiality`: normal, restricted or unknown, and very restricted."""
+    code = resource.get("confidentiality", "N")
+    return 2 if code == "V" else len(marks({"confidentiality": code}))
