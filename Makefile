@@ -15,12 +15,12 @@ HOURS ?= 1
 MINUTES ?= 2
 IN_FIREFOX ?= first_visit.py or patient.py or guardians.py or lies.py or breaks_the_glass or doctor_command
 SOURCES := p2pledger tests bench $(wildcard examples) docs packages native web
-# tests/browser imports Playwright, which only `make test-pages` installs.
-PYTEST = $(PY) -m pytest -q tests --ignore=tests/browser
+# tests/processes/browser imports Playwright, which only `make test-pages` installs.
+PYTEST = $(PY) -m pytest -q tests --ignore=tests/processes/browser
 # By file where tests share fixtures; one by one where they are long and independent.
 BY_FILE = -n $(WORKERS) --dist loadfile
 BY_TEST = -n $(WORKERS) --dist worksteal
-APT_INSTALL = bash tests/system/apt-install
+APT_INSTALL = bash tests/processes/system/apt-install
 SINCE ?= main
 COVER ?= tests
 EXTENDED := applications simulate-all peer-checks protocol-experiment mutants model-short model test-pages privacy every-setting gateway-faults reference-hospital two-machines guides gateway-peers renewals orders observers long-processes exhaustive test-package first-step rolling-upgrade released-programs \
@@ -109,15 +109,15 @@ npm-package: $(VENV)/.pages  ## dist/p2pledger-VERSION.tgz, the TypeScript clien
 	$(PY) web/pack.py dist
 
 screenshots: $(VENV)/.dev pages  ## take the pictures in docs/images from a running portal; needs Chromium
-	$(PY) -m tests.browser.screenshots
+	$(PY) -m tests.processes.browser.screenshots
 
 test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## the portal's types and tests, then Chromium and Firefox with real nodes
 	@(command -v chromium || command -v google-chrome) >/dev/null && (command -v firefox-esr || command -v firefox) >/dev/null || \
 		{ echo "install both browsers: apt-get install chromium firefox-esr" >&2; exit 1; }
 	$(PY) web/build.py --with-tests
 	$(PY) web/check.py
-	$(PY) -m pytest -q tests/browser
-	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 tests/browser -k "$(IN_FIREFOX)"
+	$(PY) -m pytest -q tests/processes/browser
+	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 tests/processes/browser -k "$(IN_FIREFOX)"
 
 $(VENV)/.docs: $(VENV)/.dev requirements/docs.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/docs.txt
@@ -155,16 +155,16 @@ test-system: $(VENV)/.dev  ## tier 3: the tests that need root or Debian package
 	$(PYTEST) --tier system --durations 10
 
 system-tools:
-	bash tests/system/install
+	bash tests/processes/system/install
 
 test-extended: $(VENV)/.dev  ## tier 4, for a schedule and before a release: takes hours and needs root
-	bash tests/system/install
+	bash tests/processes/system/install
 	$(APT_INSTALL) firefox-esr haproxy
 	$(MAKE) --keep-going $(EXTENDED)
 
 ifndef SLICE
 test-slice: $(VENV)/.dev  ## one slice of tier 4: SLICE=NAME, or else the one that CI runs for this commit
-	@commit=$$(git rev-parse HEAD) && slice=$$($(PY) -m tests.tiers $$commit) && \
+	@commit=$$(git rev-parse HEAD) && slice=$$($(PY) -m tests.support.tiers $$commit) && \
 		$(MAKE) --no-print-directory test-slice SLICE=$$slice
 else
 test-slice: $(VENV)/.dev $(if $(filter model-%,$(SLICE)),java $(VENV)/.model) $(if $(filter package-%,$(SLICE)),package-tools)
@@ -173,7 +173,7 @@ test-slice: $(VENV)/.dev $(if $(filter model-%,$(SLICE)),java $(VENV)/.model) $(
 endif
 
 slices: $(VENV)/.dev  ## list the slices of tier 4
-	@$(PY) -m tests.tiers
+	@$(PY) -m tests.support.tiers
 
 java:
 	@command -v java >/dev/null || $(APT_INSTALL) default-jre-headless
@@ -181,7 +181,7 @@ java:
 check: test test-full  ## tiers 1 and 2, which need only Python
 
 coverage: $(VENV)/.dev  ## branch coverage of the in-process tests (COVER=PATH for some), with a report in build/coverage
-	$(BIN)/coverage run -m pytest -q $(COVER) --ignore=tests/browser --timeout 1800 -m "not (process or system or extended or long)"
+	$(BIN)/coverage run -m pytest -q $(COVER) --ignore=tests/processes/browser --timeout 1800 -m "not (process or system or extended or long)"
 	$(BIN)/coverage html --directory build/coverage
 	$(BIN)/coverage report
 
@@ -203,7 +203,7 @@ unit: $(VENV)/.dev  ## the fast and slow tests that run in one process, without 
 	$(PYTEST) $(BY_FILE) --ignore=tests/simulation -m "not (process or system or extended)"
 
 consent-reference: $(VENV)/.dev  ## 100,000 random histories of consents, judged by the evaluator and by its reference
-	CONSENT_CASES=100000 $(PY) -m pytest -q --timeout 3600 tests/unit/health/test_consent_histories.py tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference
+	CONSENT_CASES=100000 $(PY) -m pytest -q --timeout 3600 tests/unit/health/consent/test_consent_histories.py tests/unit/health/consent/test_evaluator.py::test_decide_agrees_with_the_reference
 
 simulate: $(VENV)/.dev  ## the simulator, with a sample of each large campaign
 	$(PY) -m pytest -n $(WORKERS) -q tests/simulation -m "not long"
@@ -228,8 +228,8 @@ sim-release: $(VENV)/.runtime  ## a plain `sim run`, the README's command, and 1
 	$(SIM_RELEASE) --first $(FIRST) --seeds 1000 --workload edge-cases --profile calm
 	$(SIM_RELEASE) --first $(FIRST) --seeds 1000 --profile lies
 
-peer-checks: $(VENV)/.dev  ## remove each check of a peer's message in turn, and write tests/peer_checks/README.md
-	$(PY) -m tests.peer_checks
+peer-checks: $(VENV)/.dev  ## remove each check of a peer's message in turn, and write tests/defects/peer_checks/README.md
+	$(PY) -m tests.defects.peer_checks
 
 protocol-experiment: $(VENV)/.dev $(VENV)/.bench  ## the guide "Change the protocol", word for word
 	$(PY) -m pytest -q tests/simulation --group experiment
@@ -239,7 +239,7 @@ $(VENV)/.fuzz: $(VENV)/.dev requirements/fuzz.txt
 	@touch $@
 
 fuzz: $(VENV)/.fuzz  ## coverage-guided fuzzing of everything that parses outside input, HOURS=1; needs x86-64
-	$(PY) -m tests.fuzz --minutes $$(($(HOURS) * 60))
+	$(PY) -m tests.generated.fuzz --minutes $$(($(HOURS) * 60))
 
 process: $(VENV)/.dev  ## real node processes over TLS: kills, restarts, cut links
 	$(PYTEST) $(BY_FILE) -m "process and not extended"
@@ -252,7 +252,7 @@ bench-cometbft: $(VENV)/.dev  ## the CometBFT baseline of the benchmark builds a
 
 first-step: $(VENV)/.dev  ## nodes of release 0.1.0 itself adopt protocol version 2 under load, while one stays behind
 	released=$$(mktemp -d) && trap "rm -rf $$released" EXIT && git archive 199cfdd p2pledger | tar -x -C $$released && \
-	RELEASED=$$released $(PY) -m pytest -q tests/node/test_first_step.py
+	RELEASED=$$released $(PY) -m pytest -q tests/processes/node/test_first_step.py
 
 rolling-upgrade: $(VENV)/.dev  ## upgrade a consortium of the previous release under load, and run examples/ against it; needs the Git history
 	$(PYTEST) --group upgrade
@@ -289,7 +289,7 @@ privacy: $(VENV)/.dev  ## the long run of the gateway's generated privacy test, 
 	$(PYTEST) -s --group privacy
 
 every-setting: $(VENV)/.dev pages  ## an objection and a block hold after each setting and flag is changed in turn
-	$(PY) -m pytest -q -s --group settings tests/hospital
+	$(PY) -m pytest -q -s --group settings tests/processes/hospital
 
 gateway-faults: $(VENV)/.dev  ## two gateways behind a balancer, while each part of a hospital fails; needs haproxy
 	$(PYTEST) --group hospital
@@ -304,7 +304,7 @@ two-machines: $(VENV)/.dev  ## a hospital on two machines loses one of them and 
 
 guides: $(VENV)/.dev pages  ## found, set up, use, back up, restore and move a hospital, word for word from the guides; needs root
 	$(APT_INSTALL) haproxy iproute2 mount openssl passwd
-	$(PY) -m pytest -q tests/operators --group guides
+	$(PY) -m pytest -q tests/processes/operator_guides --group guides
 
 build/peers/classpath: tests/peers/pom.xml $(wildcard tests/peers/src/main/java/peers/*.java)
 	mkdir -p build/peers
@@ -338,7 +338,7 @@ gateway-figures: $(VENV)/.dev build/peers/jpa/classpath  ## the gateway's cost b
 	$(PY) -m bench.gateway || status=1; $(PY) -m bench.gateway.replay --reads 300 && exit $$status
 
 soak: $(VENV)/.dev  ## the memory of four nodes must stop growing within 2.5 million transactions; stops after HOURS=1
-	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60)) $(SOAK_ARGS)
+	$(PY) -m tests.processes.soak.run --minutes $$(($(HOURS) * 60)) $(SOAK_ARGS)
 
 gateway-peers: $(VENV)/.dev build/peers/ips/package.json build/peers/classpath build/peers/jpa/classpath build/peers/.npm build/peers/clients/.npm  ## compare the gateway with HAPI JPA, and try other vendors' clients, validator and OAuth server; needs Java, Maven and npm
 	test -x build/peers/venv/bin/python || $(PYTHON) -m venv build/peers/venv
@@ -357,20 +357,20 @@ build/applications/.tools: requirements/applications.txt
 
 applications: $(VENV)/.dev $(VENV)/.pages build/applications/.tools  ## the library, the HTTP API and the npm package on four nodes: examples, one shared key, Jupyter, Schemathesis; needs Go, curl, jq and Chromium
 	$(PY) web/build.py --with-tests
-	$(PY) -m pytest -q tests/applications --group applications
+	$(PY) -m pytest -q tests/processes/sdk --group applications
 
 mutants: $(VENV)/.dev  ## every seeded defect is noticed, by its test and by simulation
 	$(PYTEST) $(BY_TEST) --group mutants
-	$(PY) -m tests.mutants.run --jobs $(WORKERS)
+	$(PY) -m tests.defects.planted.run --jobs $(WORKERS)
 
 mutants-changed: $(VENV)/.dev  ## plant the mutants whose patch, source file or test has changed, SINCE=main
-	$(PY) -m tests.mutants.run --jobs $(WORKERS) --cited --changed-since $(SINCE)
+	$(PY) -m tests.defects.planted.run --jobs $(WORKERS) --cited --changed-since $(SINCE)
 
 mutation: $(VENV)/.dev  ## which small changes of consensus/ and health/ no test notices; takes hours, and resumes if interrupted
-	$(PY) -m tests.mutation.run --jobs $(WORKERS) --journal build/mutation.jsonl
+	$(PY) -m tests.defects.systematic.run --jobs $(WORKERS) --journal build/mutation.jsonl
 
-model: $(VENV)/.model  ## TLC on every model of the consensus protocol (tests/model/README.md): half an hour, needs Java
-	$(PY) -m tests.model.run --workers $(WORKERS)
+model: $(VENV)/.model  ## TLC on every model of the consensus protocol (tests/generated/model/README.md): half an hour, needs Java
+	$(PY) -m tests.generated.model.run --workers $(WORKERS)
 
 model-short: $(VENV)/.model $(VENV)/.dev  ## TLC on the small models and every unsafe variant: minutes, needs Java
 	$(PYTEST) --group model

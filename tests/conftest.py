@@ -1,4 +1,6 @@
-"""Fixtures and hooks for all tests: tiers (tiers.py), attack tests (attack.py) and PostgreSQL (postgres.py)."""
+"""Fixtures and hooks for all tests: tiers (support/tiers.py), attack tests (support/attack.py) and PostgreSQL
+(support/postgres.py).
+"""
 
 import fcntl
 import gc
@@ -8,9 +10,9 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-from tests.attack import Without
-from tests.postgres import PostgresServer, redirect_stores
-from tests.tiers import COLLECTED, GROUPS, SLICES, TIERS, is_marked_for_later, places
+from tests.support.attack import Without
+from tests.support.postgres import PostgresServer, redirect_stores
+from tests.support.tiers import COLLECTED, GROUPS, SLICES, TIERS, is_marked_for_later, places
 
 # A busy machine must not fail a test. Where CI is set, Hypothesis also draws the same examples in every run.
 hypothesis.settings.register_profile(

@@ -127,7 +127,7 @@ def _database(setups: Sequence[Setup]) -> Iterator[Any]:
     if all(one.store == "SQLite" for one in setups):
         yield None
         return
-    from tests.postgres import PostgresServer
+    from tests.support.postgres import PostgresServer
 
     with PostgresServer.create() as postgres:
         postgres.configure(fsync="on", autovacuum="on")
@@ -143,7 +143,7 @@ async def _configure(program: Program, setup: Setup, folder: Path, postgres: Any
         return
     lines = [f"workers = {setup.workers}"]
     if setup.store == "PostgreSQL":
-        from tests.postgres import settings_of
+        from tests.support.postgres import settings_of
 
         lines += [f'store.{name} = "{value}"' for name, value in settings_of(postgres.new_store()).items()]
     settings = folder / program.name / FILE

@@ -102,7 +102,7 @@ def measure(root: Path, bucket: CountedBucket, sizes: Sequence[int], lookups: in
 
 
 def main(arguments: Sequence[str]) -> None:
-    from tests.s3 import BUCKET, serving
+    from tests.support.s3 import BUCKET, serving
 
     parser = argparse.ArgumentParser(prog="python -m bench.micro charts", description=__doc__)
     parser.add_argument("--patients", type=int, nargs="+", default=[1_000, 100_000, 1_000_000])

@@ -72,7 +72,7 @@ async def _embedded(folder: Path, rounds: int) -> list[str]:
 
 
 async def _on_server(folder: Path, rounds: int) -> list[str]:
-    from tests.postgres import PostgresServer
+    from tests.support.postgres import PostgresServer
 
     with PostgresServer.create() as postgres:
         postgres.sql("ALTER SYSTEM SET fsync = on")

@@ -11,8 +11,8 @@ from p2pledger.home.home import Home
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.wallet.keyring import Custodian
 from tests.peers.conftest import java
-from tests.unit.custodian.adt_feed import MRN, Feed
-from tests.unit.gateway.test_http_server import own_certificate
+from tests.support.custodian.adt_feed import MRN, Feed
+from tests.unit.service.http.test_http_server import own_certificate
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 

@@ -20,9 +20,9 @@ from tests.peers import ward
 from tests.peers.chart import Resource, concept
 from tests.peers.jpa_server import Server, load
 from tests.peers.ward import LOINC, MRN, PULSE, numbered, to
+from tests.unit.gateway.formats.test_fhir_xml import XML
+from tests.unit.gateway.formats.test_patches import fhirpath_patch, operation
 from tests.unit.gateway.place import place_in
-from tests.unit.gateway.test_fhir_xml import XML
-from tests.unit.gateway.test_patches import fhirpath_patch, operation
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 

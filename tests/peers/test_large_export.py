@@ -9,9 +9,9 @@ from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.operations.export_files import FILE_PATIENTS
 from p2pledger.service.http.client import client
 from tests.peers.jpa_server import Server
+from tests.unit.gateway.operations.test_bulk_data import group, ids_in
+from tests.unit.gateway.operations.test_export import fetch
 from tests.unit.gateway.place import observation, place_in
-from tests.unit.gateway.test_bulk_data import group, ids_in
-from tests.unit.gateway.test_export import fetch
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers"), pytest.mark.timeout(900)]
 

@@ -7,11 +7,11 @@ import json
 
 import pytest
 
-from tests.cda import cda
-from tests.mhd import DESIGNATION, MHD, SOURCE_ID, locations, provide
 from tests.peers import chart
 from tests.peers.jpa_server import Server, load, vault_gateway
 from tests.peers.test_valid import body, faults
+from tests.support.cda import cda
+from tests.support.mhd import DESIGNATION, MHD, SOURCE_ID, locations, provide
 from tests.unit.gateway.place import place_in
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]

@@ -9,8 +9,8 @@ import trio
 
 from p2pledger.demo.r4_server import sample
 from tests.peers.conftest import BUILT, java
+from tests.unit.gateway.operations.test_summary import condition, prescription
 from tests.unit.gateway.place import place_in
-from tests.unit.gateway.test_summary import condition, prescription
 from tests.unit.gateway.two_hospitals import lakeside, person
 from tests.unit.gateway.vaults import vault_place
 

@@ -7,8 +7,8 @@ from p2pledger.health.fhir.code_systems import LOINC, RXNORM, SNOMED
 from p2pledger.primitives.errors import InvalidInput
 from tests.peers.conftest import BUILT, java
 from tests.peers.jpa_server import jpa_server
-from tests.unit.terminology.releases import DEMENTIA, MENTAL, loinc_code, sctid
-from tests.unit.terminology.test_build import build, labels_of, of_text
+from tests.support.custodian.terminology_releases import DEMENTIA, MENTAL, loinc_code, sctid
+from tests.unit.custodian.terminology.test_build import build, labels_of, of_text
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 

@@ -11,15 +11,15 @@ import trio
 
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.records.audit.balp import audit_bundle
-from tests.consents import KINDS
 from tests.peers.conftest import java
-from tests.unit.audit import test_balp
-from tests.unit.client.papers import CHAIN, line
+from tests.support.client.papers import CHAIN, line
+from tests.support.consents import KINDS
+from tests.unit.gateway.operations.test_consents import asked, sign
+from tests.unit.gateway.operations.test_export import finished, lines, ordered
+from tests.unit.gateway.operations.test_subscription_store import subscribe
 from tests.unit.gateway.place import Place, observation, place_in
-from tests.unit.gateway.test_consents import asked, sign
-from tests.unit.gateway.test_export import finished, lines, ordered
-from tests.unit.gateway.test_subscription_store import subscribe
 from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
+from tests.unit.records.audit import test_balp
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 PROFILES = (Path(test_balp.__file__).parent / "balp", Path(__file__).parent / "pcf")

@@ -11,12 +11,12 @@ import sys
 import time
 from collections.abc import Sequence
 
+from tests.peers.vendors.mocks import MOCKS
 from tests.privacy.campaign import LONG_RUN, run_seed, turn_of
 from tests.privacy.coverage import Coverage, untested_routes
 from tests.privacy.pairs import PairCounts
 from tests.privacy.report import describe_case, explain
 from tests.privacy.runner import shrink
-from tests.vendors.mocks import MOCKS
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants.mutant import ROOT, Mutant, read_hunks
+from tests.defects.planted.mutant import ROOT, Mutant, read_hunks
 from tests.privacy.campaign import LONG_RUN
 
 PATCHES = sorted((Path(__file__).parent / "mutants").glob("*.patch"))

@@ -2,13 +2,13 @@
 
 import pytest
 
-from tests.guide import Guide
 from tests.privacy.harness.play import play
 from tests.privacy.oracle.queries import Create, Export, Search, Summary
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
 from tests.privacy.oracle.steps import Ask, Case, Fail, Wait
+from tests.support.guide import Guide
 
 pytestmark = pytest.mark.slow
 _TEXT = Guide("reference/outages.md").section("Failures and tasks")

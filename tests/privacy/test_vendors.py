@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from tests.peers.vendors.mocks import MOCKS
 from tests.privacy.campaign import VENDOR_RUN, run_seed
 from tests.privacy.generators.cases import generate
 from tests.privacy.report import explain
 from tests.privacy.runner import run_case
 from tests.privacy.vendors import with_vendor
-from tests.vendors.mocks import MOCKS
 
 pytestmark = pytest.mark.slow
 

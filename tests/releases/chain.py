@@ -42,7 +42,7 @@ from p2pledger.primitives.errors import Code, refusal_of
 from p2pledger.primitives.ids import View
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
-from tests.unit.execution.ledger import HOUR_MS, hash32, id16
+from tests.support.ledger.ledger import HOUR_MS, hash32, id16
 
 DAY_MS = 24 * HOUR_MS
 FOREVER_MS = 4_000_000_000_000

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from tests.releases.consortium import Consortium
 from tests.releases.programs import Result
 from tests.releases.steps.enrolment import PAPER_PATIENT
-from tests.unit.execution.ledger import id16
+from tests.support.ledger.ledger import id16
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ import trio
 
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.wallet.keyring import create_wallet
-from tests.node.ports import addresses_of, reserved
+from tests.processes.node.ports import addresses_of, reserved
 from tests.releases import scenario
 from tests.releases.chain import Chain
 from tests.releases.programs import COMMITS, Release, released, require_history

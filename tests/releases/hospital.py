@@ -24,8 +24,8 @@ from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.wallet.keyring import PersonKeys
-from tests import consents as fhir
 from tests.releases.consortium import PATIENCE_S, Consortium
+from tests.support import consents as fhir
 
 RELEASE = "0.3.0"
 WAYS = ("overlay gateway", "vault gateway", "doctor's console")

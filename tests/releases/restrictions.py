@@ -29,11 +29,11 @@ from p2pledger.records.manifest import encounter_name
 from p2pledger.wallet.consents import events_of
 from p2pledger.wallet.enrolment import enrol_patients
 from p2pledger.wallet.keyring import PersonKeys
-from tests import consents as fhir
 from tests.releases.chain import FOREVER_MS, Chain, consent
 from tests.releases.hospital import Hospital
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.policy_world import TWO_PHYSICIANS, deployment
+from tests.support import consents as fhir
+from tests.support.health.policy_world import TWO_PHYSICIANS, deployment
+from tests.support.ledger.ledger import hash32, id16
 
 ORDINARY, RESTRICTED = "ordinary", "restricted"
 BOTH = frozenset({ORDINARY, RESTRICTED})

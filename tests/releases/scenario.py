@@ -24,7 +24,7 @@ from p2pledger.state.tree_shape import BUCKETS
 from tests.releases import steps
 from tests.releases.chain import DAY_MS, Chain, consent
 from tests.releases.steps.records import report_shares
-from tests.unit.execution.ledger import id16
+from tests.support.ledger.ledger import id16
 
 MEMBERS = (("City", "hospital"), ("Lakeside", "hospital"), ("Maker", "manufacturer"), ("Corner", "pharmacy"))
 _AGE_MS = 365 * DAY_MS

@@ -20,7 +20,7 @@ from p2pledger.client.ledger import open_ledger
 from p2pledger.demo import gateway
 from p2pledger.demo.cluster import node_environ
 from p2pledger.primitives.errors import Code
-from tests.node.health import agree, all_remains, height, reaches, until
+from tests.processes.node.health import agree, all_remains, height, reaches, until
 from tests.releases.consortium import PATIENCE_S
 from tests.releases.programs import Result
 from tests.releases.upgrading import CITY, NEW, OLD, OLD_PROTOCOL, Operators, old_consortium

@@ -20,9 +20,9 @@ from p2pledger.home.config import Address
 from p2pledger.home.home import load_founding
 from p2pledger.home.layout import Layout
 from p2pledger.node.genesis.ceremony import CreatedMember
-from tests.node.forked import run_forked
-from tests.node.health import until
-from tests.node.ports import addresses_of, reserved
+from tests.processes.node.forked import run_forked
+from tests.processes.node.health import until
+from tests.processes.node.ports import addresses_of, reserved
 from tests.releases.consortium import PATIENCE_S
 from tests.releases.programs import Release, Result, released
 

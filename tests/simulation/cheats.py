@@ -22,8 +22,8 @@ from p2pledger.primitives.errors import Code
 from p2pledger.sim import Workload, World
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.state.view import Writes
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.medicines import short
+from tests.support.health.medicines import short
+from tests.support.ledger.ledger import hash32, id16
 
 PRODUCT = id16("product")
 

@@ -20,7 +20,7 @@ from p2pledger.sim import Failure, Plan, World, run_plan
 from p2pledger.sim.contracts import ContractWorkload
 from p2pledger.sim.plan import draw
 from tests.simulation.sampling import one_in
-from tests.unit.health.deployed_world import EXPENSIVE
+from tests.support.health.deployed_world import EXPENSIVE
 
 pytestmark = pytest.mark.slow
 

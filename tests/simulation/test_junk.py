@@ -8,7 +8,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId, TransactionId
 from p2pledger.sim.adversaries import Junker
 from p2pledger.sim.world import World
-from tests.attack import Without
+from tests.support.attack import Without
 
 pytestmark = pytest.mark.slow
 

@@ -13,9 +13,9 @@ from p2pledger.sim import InvariantBroken, Kind, run_plan
 from p2pledger.sim.core import fabricator
 from p2pledger.sim.lies.fields import FieldAlterer
 from p2pledger.sim.runs import run_chunk
-from tests.peer_checks.checks import Switches, instrumented
-from tests.peer_checks.search import noticed
-from tests.peer_checks.table import explained
+from tests.defects.peer_checks.checks import Switches, instrumented
+from tests.defects.peer_checks.search import noticed
+from tests.defects.peer_checks.table import explained
 from tests.simulation.sampling import one_in
 
 LOCK = "consensus.verification._check_new_view: check_certificate(message.certificate, chain, validators, is_signed)"
@@ -52,7 +52,9 @@ def test_a_proposal_is_checked_against_its_own_ancestors():
 def test_both_layers_notice_an_unverified_lock_in_a_new_view():
     switches = Switches(frozenset([LOCK]))
     with instrumented(switches) as checks:
-        assert {LOCK, *explained()} <= set(checks), "tests/peer_checks/unnoticed.toml names a check that is gone"
+        assert {LOCK, *explained()} <= set(checks), (
+            "tests/defects/peer_checks/unnoticed.toml names a check that is gone"
+        )
         with pytest.raises(InvariantBroken, match=r"I23: .* NEW-VIEW .* its certificate"):
             list(map(fabricator.run_seed, range(10), [4] * 10))
         assert any(noticed(switches, Kind().plans(seed)[-1], [LOCK]) == "I23" for seed in range(10))

@@ -8,7 +8,7 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.sim import members
 from p2pledger.sim.plan import Plan, draw
 from p2pledger.sim.world import World
-from tests.seeded.membership import CAMPAIGN, NODES, run_seed
+from tests.generated.ledger_parts.membership import CAMPAIGN, NODES, run_seed
 
 pytestmark = pytest.mark.slow
 

@@ -1,6 +1,6 @@
 """Whole nodes adopt protocol version 3 and move their log lines out of the state, while people read and nodes restart.
 
-`tests/node/test_migration.py` does the same with real processes, 100,000 lines and release 0.2.0.
+`tests/processes/node/test_migration.py` does the same with real processes, 100,000 lines and release 0.2.0.
 """
 
 from collections import Counter
@@ -20,7 +20,7 @@ from p2pledger.health.protocol_versions import KNOWN, two
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.sim.consortium import WALL_START_MS
 from tests.simulation.homes import NAMES, Running, World
-from tests.unit.node.lone import lone_node
+from tests.support.node.lone import lone_node
 
 pytestmark = pytest.mark.slow
 

@@ -6,8 +6,8 @@ import pytest
 
 from p2pledger.sim.machine_faults import LIVES
 from p2pledger.sim.plan import Plan, draw
-from tests.mutants.mutant import load_all
-from tests.seeded.lives import CAMPAIGN, NODES, profile_of, run_seed
+from tests.defects.planted.mutant import load_all
+from tests.generated.ledger_parts.lives import CAMPAIGN, NODES, profile_of, run_seed
 from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow

@@ -1,7 +1,7 @@
 """Whole nodes, with their tasks, links, clients and stores, go through schedules of faults in virtual time.
 
 A failing schedule prints the line that replays it. What the instrument can see is shown with nodes that are broken on
-purpose: a few here, and more in tests/mutants.
+purpose: a few here, and more in tests/defects/planted.
 """
 
 import os

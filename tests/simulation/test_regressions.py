@@ -12,7 +12,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.sim.campaign import run_plan, run_seed
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.plan import Plan
-from tests.attack import Without
+from tests.support.attack import Without
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 FOUND = {

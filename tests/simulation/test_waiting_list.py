@@ -6,7 +6,7 @@ import pytest
 
 from p2pledger.contracts.checker import check
 from p2pledger.contracts.parser import translate
-from tests.fuzz.contract_programs import CALL
+from tests.generated.fuzz.contract_programs import CALL
 from tests.unit.contracts.test_version_two import EXAMPLES, Metered
 
 pytestmark = pytest.mark.slow

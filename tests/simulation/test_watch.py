@@ -17,8 +17,8 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Bytes16, Bytes32, Millis, Nonce, Signature
 from p2pledger.sim.application import Put
 from p2pledger.sim.whole.machine import Hazards
-from tests.alerts import shows
 from tests.simulation.ward import HEALED_S, HOUR_MS, NAMED_S, Ward, running, troubles
+from tests.support.alerts import shows
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ import { Semaphore } from '../src/client/waiting'
 import { hex, unhex } from '../src/core/bytes'
 import { ProofError } from '../src/core/errors'
 
-// tests/applications/test_typescript.py runs the package against real nodes.
+// tests/processes/sdk/test_typescript.py runs the package against real nodes.
 
 test.each<[bigint, string]>([
   [0n, '00'],

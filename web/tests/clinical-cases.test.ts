@@ -1,4 +1,4 @@
-/** The browser passes the cases that the gateway's `$summary` passes too. tests/clinical/test_cases.py explains them. */
+/** The browser passes the cases that the gateway's `$summary` passes too. tests/unit/health/fhir/clinical/test_cases.py explains them. */
 
 import { readFileSync } from 'node:fs'
 import { expect, test, vi } from 'vitest'
@@ -18,7 +18,7 @@ interface Case {
   saysNot?: Record<string, string[]>
 }
 const table: { now: string; server: string; cases: Case[] } = JSON.parse(
-  readFileSync(new URL('../../tests/clinical/cases.json', import.meta.url), 'utf8'),
+  readFileSync(new URL('../../tests/unit/health/fhir/clinical/cases.json', import.meta.url), 'utf8'),
 )
 vi.setSystemTime(table.now)
 

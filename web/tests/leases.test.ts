@@ -8,7 +8,7 @@ import { joined, overlaps, unprovenLeases } from '../src/core/lost-periods'
 import { decodeLogHead } from '../src/core/wire/state'
 import { decodeAccessDetail } from '../src/core/wire/vault'
 
-const vectors = JSON.parse(readFileSync(new URL('../../tests/vectors/leases.json', import.meta.url), 'utf8'))
+const vectors = JSON.parse(readFileSync(new URL('../../tests/releases/vectors/leases.json', import.meta.url), 'utf8'))
 const lines = checkLog(unhex(vectors.pid), decodeLogHead(unpack(unhex(vectors.head))), { lines: vectors.lines.map(unhex), releases: [] })
 const answers = (vectors.answers as string[]).map((one) => decodeAccessDetail(unpack(unhex(one))))
 const lease = lines[0]!

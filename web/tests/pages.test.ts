@@ -9,7 +9,7 @@ import { type ActorKind, grant, revoke, transaction } from '../src/core/operatio
 import { PhraseError, phraseOf, secretOf } from '../src/core/phrase'
 import { wholeLog } from '../src/core/log'
 
-const vectors = JSON.parse(readFileSync(new URL('../../tests/vectors/pages.json', import.meta.url), 'utf8'))
+const vectors = JSON.parse(readFileSync(new URL('../../tests/releases/vectors/pages.json', import.meta.url), 'utf8'))
 const secret = unhex(vectors.secret)
 
 test('a wallet from its words', () => {

@@ -6,7 +6,7 @@ import { checkValue } from '../src/core/verify'
 import { decodeStateProof } from '../src/core/wire/chain'
 
 type Vector = { depth: number; root: string; key: string; value: string | null; proof: string }
-const vectors: Vector[] = JSON.parse(readFileSync(new URL('../../tests/vectors/state_proofs.json', import.meta.url), 'utf8'))
+const vectors: Vector[] = JSON.parse(readFileSync(new URL('../../tests/releases/vectors/state_proofs.json', import.meta.url), 'utf8'))
 
 test.each(vectors)('a proof at depth $depth shows the value $value and nothing else', (vector) => {
   const [proof, key, root] = [decodeStateProof(unpack(unhex(vector.proof))), unhex(vector.key), unhex(vector.root)]

@@ -6,7 +6,7 @@ import { sha256 } from '../src/core/crypto'
 import { boxOpener, openCapsule, openObject } from '../src/core/opening'
 import { decodeThresholdKey } from '../src/core/wire/state'
 
-const vectors = JSON.parse(readFileSync(new URL('../../tests/vectors/threshold.json', import.meta.url), 'utf8'))
+const vectors = JSON.parse(readFileSync(new URL('../../tests/releases/vectors/threshold.json', import.meta.url), 'utf8'))
 const reader = sha256(utf8('the reader'))
 const key = decodeThresholdKey(unpack(unhex(vectors.ceremony.key)))
 const capsule = unhex(vectors.long_term.capsule)
@@ -27,7 +27,7 @@ test('too few shares open nothing, a wrong one is named', () => {
 })
 
 test('a sealed record opens with the shares, and with the patient\'s own key', async () => {
-  const { record } = JSON.parse(readFileSync(new URL('../../tests/vectors/pages.json', import.meta.url), 'utf8'))
+  const { record } = JSON.parse(readFileSync(new URL('../../tests/releases/vectors/pages.json', import.meta.url), 'utf8'))
   const [, , custodian, pid] = unpack(unhex(vectors.label)) as Uint8Array[]
   const context = pack(['p2pl/record/1', unpack(unhex(record.ref)), pid!, custodian!])
   const opened = (by: Parameters<typeof openObject>[2]) => openObject(unhex(record.object), context, by)

@@ -1,8 +1,9 @@
 """Find a resource's clinical date, which determines the month that the record counts for and the months that it spans.
 
 For every patient-related FHIR R4 resource type, `DATED` lists the date elements, most clinically relevant first.
-`python -m tests.r4 FOLDER` compares the table with HL7's search parameters (R4 4.0.1, CC0-1.0). The date of a period is
-its start, or its end if it has no start. Birth dates are never used, because the month is visible on the chain.
+`python -m tests.support.r4 FOLDER` compares the table with HL7's search parameters (R4 4.0.1, CC0-1.0). The date of a
+period is its start, or its end if it has no start. Birth dates are never used, because the month is visible on the
+chain.
 """
 
 from collections.abc import Iterator, Mapping

@@ -1,9 +1,9 @@
 """Find out which patient a record is about, following the Patient compartment of FHIR R4.
 
 The elements are those of HL7's CompartmentDefinition `patient` and the search parameters that it names (R4 4.0.1,
-CC0-1.0). `python -m tests.compartment FOLDER` compares them with HL7's files. A record can name a patient by reference,
-identifier, conditional reference or contained resource, alone or in a list. Ids are local to a server, so the same id
-on another server means a different person.
+CC0-1.0). `python -m tests.support.fhir_tables.compartment FOLDER` compares them with HL7's files. A record can name a
+patient by reference, identifier, conditional reference or contained resource, alone or in a list. Ids are local to a
+server, so the same id on another server means a different person.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,6 +1,7 @@
 """Protocol version 3: version 2 with the contracts that are added or replaced here.
 
-This version is final. `tests/rules` replays its recorded chains, and any change belongs in the next version.
+This version is final. `tests/releases/protocol_versions` replays its recorded chains, and any change belongs in the
+next version.
 """
 
 from collections.abc import Sequence

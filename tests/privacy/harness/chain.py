@@ -44,10 +44,10 @@ from p2pledger.wallet.keyring import OrganisationWallet
 from tests.privacy.harness.addresses import NODE_PORTS
 from tests.privacy.harness.machine import HOST, START_S, now_s, seeded_bytes
 from tests.privacy.oracle.state import Policy
-from tests.unit.cli.town import NAMES, HomesChain, TownNode, condition_of
-from tests.unit.client.readers import Holder
-from tests.unit.health.ceremonies import Keeper, hold
-from tests.unit.health.policy_world import TWO_PHYSICIANS, deployment, requiring
+from tests.support.client.readers import Holder
+from tests.support.client.town import NAMES, HomesChain, TownNode, condition_of
+from tests.support.health.ceremonies import Keeper, hold
+from tests.support.health.policy_world import TWO_PHYSICIANS, deployment, requiring
 
 _POLICIES = {
     "no nurses": requiring('"nurse" not in access.roles'),

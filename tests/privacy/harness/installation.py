@@ -16,6 +16,7 @@ from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.service.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.wallet.keyring import Persona
+from tests.peers.vendors.mocks import MOCKS
 from tests.privacy.harness import addresses, gateway, resources, web
 from tests.privacy.harness.chain import Chain, founded, start_nodes
 from tests.privacy.harness.custodian import Custodian, version_id
@@ -28,7 +29,6 @@ from tests.privacy.oracle.readers import CARER, SERVICE
 from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
 from tests.privacy.oracle.state import MODES, Outage, Service, State
 from tests.privacy.oracle.transcript import Notification
-from tests.vendors.mocks import MOCKS
 
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
 _ALWAYS_SERVED |= {*DIRECTORY, "AllergyIntolerance", "Procedure", "Provenance", "Media", "MedicationRequest", "Group"}

@@ -5,12 +5,12 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from tests import cda
-from tests import consents as pcf
 from tests.privacy.harness.machine import START_S
 from tests.privacy.oracle.consents import ANYBODY, EXPIRY_S, Consent, Merge, Selection
 from tests.privacy.oracle.records import CHART_NUMBERS, NUMBERS, Chart, Link, Record
 from tests.privacy.oracle.resource_types import DATE_ELEMENTS, PATIENT_ELEMENTS
+from tests.support import cda
+from tests.support import consents as pcf
 
 Resource = dict[str, Any]
 NATIONAL = "urn:example:national"

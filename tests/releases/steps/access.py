@@ -12,7 +12,7 @@ from p2pledger.health.consent.proxies import DeceasedMark, ProxyGrant, ProxyRevo
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import request_access
 from tests.releases.chain import FOREVER_MS, Chain, consent
-from tests.unit.execution.ledger import hash32, id16
+from tests.support.ledger.ledger import hash32, id16
 
 
 def consent_and_block(chain: Chain) -> None:

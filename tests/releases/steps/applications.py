@@ -8,8 +8,8 @@ from p2pledger.health.medicines.holders import TradeKeyTakeOver
 from p2pledger.health.medicines.trade_keys import PERIOD_MS, TradeKeyStop, TradeKeyTerms, sign_terms
 from p2pledger.health.vitals import VitalsAnchor
 from tests.releases.chain import FOREVER_MS, Chain
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.medicines import short, units
+from tests.support.health.medicines import short, units
+from tests.support.ledger.ledger import hash32, id16, key
 
 
 def trade_medicines(chain: Chain) -> None:

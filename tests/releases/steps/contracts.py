@@ -11,9 +11,9 @@ from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from tests.releases.chain import Chain, consent
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.deployed_world import AUTHORISATIONS
-from tests.unit.health.policy_world import TWO_PHYSICIANS, WINDOW, deployment
+from tests.support.health.deployed_world import AUTHORISATIONS
+from tests.support.health.policy_world import TWO_PHYSICIANS, WINDOW, deployment
+from tests.support.ledger.ledger import hash32, id16
 
 
 def _deploy(chain: Chain, name: str, change: Change) -> None:

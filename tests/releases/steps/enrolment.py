@@ -9,7 +9,7 @@ from p2pledger.health.enrolment.policy import PaperConsentVote
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.enrolment import custodial_persona, enrol_patients
 from tests.releases.chain import DAY_MS, Chain, consent
-from tests.unit.execution.ledger import hash32, id16, key
+from tests.support.ledger.ledger import hash32, id16, key
 
 PAPER_PATIENT = id16("patient on paper")
 

@@ -15,7 +15,7 @@ from p2pledger.health.pruning import Prune
 from p2pledger.health.vitals import VitalsAnchor
 from p2pledger.primitives import limits
 from tests.releases.chain import Chain
-from tests.unit.execution.ledger import hash32, id16, key
+from tests.support.ledger.ledger import hash32, id16, key
 
 
 def admit_suspend_and_rekey_an_organisation(chain: Chain) -> None:

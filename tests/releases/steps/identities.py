@@ -7,8 +7,8 @@ from p2pledger.health.identity.credentials import CredentialRevoke
 from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend, KeyRotate
 from p2pledger.health.identity.stolen_keys import IdentityRekey, KeyRevoke
 from tests.releases.chain import DAY_MS, FOREVER_MS, Chain
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.guarded import approvals, salt
+from tests.support.health.guarded import approvals, salt
+from tests.support.ledger.ledger import hash32, id16, key
 
 _GUARDIANS = ("aunt", "brother")
 

@@ -5,7 +5,7 @@ from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.health.consent.proxy_rules import ConfidentialAge, ProxyRuleVote, rules_of
 from p2pledger.primitives.errors import Code
 from tests.releases.chain import FOREVER_MS, Chain
-from tests.unit.execution.ledger import hash32, id16
+from tests.support.ledger.ledger import hash32, id16
 
 
 def vote_on_the_confidential_age(chain: Chain) -> None:

@@ -15,8 +15,8 @@ from p2pledger.health.threshold_key.contracts import LtsComplaint, active_key, c
 from p2pledger.health.threshold_key.key_keeper import SecretName
 from p2pledger.health.threshold_key.share_reports import HeldShare, ShareReport, proof_context
 from tests.releases.chain import Chain, Member
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.world import batch
+from tests.support.health.world import batch
+from tests.support.ledger.ledger import hash32, id16
 
 RELEASED_ACCESS = id16("access with released shares")
 _CEREMONY = CeremonyId(1, 0, 0)

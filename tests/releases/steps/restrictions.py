@@ -3,7 +3,7 @@
 from p2pledger.health.consent.restrictions import DefaultRestore, PermissionGrant, Restrict
 from p2pledger.primitives.errors import Code
 from tests.releases.chain import FOREVER_MS, Chain, consent
-from tests.unit.execution.ledger import id16
+from tests.support.ledger.ledger import id16
 
 
 def restrict_and_set_aside(chain: Chain) -> None:

@@ -1,4 +1,4 @@
-"""The parts of a run on several machines that need no second machine. tests/remote has the rest."""
+"""The parts of a run on several machines that need no second machine. tests/processes/remote_bench has the rest."""
 
 import base64
 import json

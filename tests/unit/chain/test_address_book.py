@@ -10,7 +10,7 @@ from p2pledger.chain.addresses import Addresses, Endpoint
 from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.primitives.ids import Epoch, Height, NodeId, ValidatorId
-from tests.unit.execution.ledger import founding_of, hash32, id16, key
+from tests.support.ledger.ledger import founding_of, hash32, id16, key
 
 FOUNDING = founding_of(["Berg", "Tal", "See", "Wald"], rules=3)
 FOUNDERS = AddressBook.of_founders(FOUNDING)

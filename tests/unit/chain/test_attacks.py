@@ -18,7 +18,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, Millis, NodeId, Nonce, Signature, ValidatorId
 from p2pledger.sim.application import Put
-from tests.attack import Check, Without
+from tests.support.attack import Check, Without
 from tests.unit.chain.test_genesis import account, card, genesis
 from tests.unit.chain.test_transaction import CHAIN, GUARDIAN, SENDER, SPONSOR, signed
 

@@ -11,9 +11,9 @@ from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, UnknownRules
 from p2pledger.primitives.ids import Epoch, Height, Signature
-from tests.attack import Without
-from tests.unit.chain.lost import NAMES, LostChain, signed
-from tests.unit.execution.ledger import founding_of
+from tests.support.attack import Without
+from tests.support.ledger.ledger import founding_of
+from tests.support.ledger.lost import NAMES, LostChain, signed
 
 LOST = LostChain()
 GOOD = LOST.continuation([LOST.closing("North"), LOST.closing("East")])

@@ -8,7 +8,7 @@ from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch
-from tests.unit.execution.ledger import founding_of
+from tests.support.ledger.ledger import founding_of
 
 FOUNDING = founding_of(["Berg", "Tal", "See", "Wald"])
 FIRST = first_epoch_config(FOUNDING)

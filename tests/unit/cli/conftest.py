@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.cli.town import NAMES, Town, run, town_in
+from tests.support.client.town import NAMES, Town, run, town_in
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.unit.cli.town import NAMES, Town, run
+from tests.support.client.town import NAMES, Town, run
 from tests.unit.gateway.place import place_in
 
 pytestmark = pytest.mark.slow

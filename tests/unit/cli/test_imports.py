@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from p2pledger import cli
-from tests.unit.cli.town import Town
+from tests.support.client.town import Town
 
 FOLDER = Path(cli.__file__).parent
 SOURCES = {

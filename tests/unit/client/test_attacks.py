@@ -30,14 +30,14 @@ from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused,
 from p2pledger.primitives.ids import Epoch, View
 from p2pledger.state import tree as state_tree
 from p2pledger.state.tree import StateProof, check_state_proof, proof_root
-from tests.attack import Check, Without
-from tests.unit.client.chain import SEATS, Chain
-from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.attack import Check, Without
+from tests.support.client.chain import SEATS, Chain
+from tests.support.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.health.world import BERG, PATIENT, PID
+from tests.support.ledger.ledger import hash32, key
 from tests.unit.client.test_export import forged, lookalike, without_accesses
 from tests.unit.client.test_ledger import recorded
-from tests.unit.execution.ledger import hash32, key
-from tests.unit.health.test_commitments import leaves
-from tests.unit.health.world import BERG, PATIENT, PID
+from tests.unit.health.records.test_commitments import leaves
 from tests.unit.state.test_tree import FULL, NEIGHBOURS, Tree
 
 

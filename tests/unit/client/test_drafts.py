@@ -11,8 +11,8 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce
 from p2pledger.wallet.keyring import Wallet
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.world import BERG, World
+from tests.support.health.world import BERG, World
+from tests.support.ledger.ledger import hash32, id16, key
 
 PERSON = Wallet(bytes(range(32))).at(id16("Berg"))
 

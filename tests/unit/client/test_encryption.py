@@ -12,7 +12,7 @@ from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.manifest import _Sealed, open_record, seal_record
 from p2pledger.wallet.keyring import Custodian, Patient
-from tests.unit.execution.ledger import hash32, id16
+from tests.support.ledger.ledger import hash32, id16
 
 KEY, CONTEXT, DATA = hash32("key"), b"context", b'{"resourceType":"AllergyIntolerance"}'
 REF = RecordRef(id16("batch"), 0)

@@ -17,13 +17,13 @@ from p2pledger.health.wire.api import Reply, Request
 from p2pledger.network.epoch_api import GetPassages
 from p2pledger.network.status_api import GetStatus
 from p2pledger.primitives.errors import Code, ProofError, Rejected
-from tests.attack import Without
-from tests.unit.client.chain import SEATS
-from tests.unit.client.moving import MovingChain, known, lived
-from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.attack import Without
+from tests.support.client.chain import SEATS
+from tests.support.client.moving import MovingChain, known, lived
+from tests.support.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.health.world import BERG, DOCTOR, PATIENT, PID, batch
+from tests.support.ledger.ledger import id16
 from tests.unit.client.test_doctor import status
-from tests.unit.execution.ledger import id16
-from tests.unit.health.world import BERG, DOCTOR, PATIENT, PID, batch
 
 pytestmark = pytest.mark.slow
 

@@ -32,9 +32,9 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ProofError
 from p2pledger.primitives.ids import Epoch, View
 from p2pledger.state import tree
-from tests.unit.client.chain import Chain
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.world import PATIENT, PID
+from tests.support.client.chain import Chain
+from tests.support.health.world import PATIENT, PID
+from tests.support.ledger.ledger import hash32, id16, key
 
 
 @pytest.fixture(scope="module")

@@ -11,10 +11,10 @@ from p2pledger.client.fresh import Stale, fresh_checkpoint, fresh_state, lasting
 from p2pledger.engine.diagnosis import Check, Problem, ProblemKind
 from p2pledger.health import state_keys
 from p2pledger.health.wire.api import ConditionReply, CurrentReply, GetCondition, GetCurrent, GetState, GetStatus
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of, status_of
-from tests.unit.execution.ledger import id16
-from tests.unit.health.world import BERG, batch
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, MisbehavingNode, client_of, status_of
+from tests.support.health.world import BERG, batch
+from tests.support.ledger.ledger import id16
 
 NEW, OLD = state_keys.batch(id16("new")), state_keys.batch(id16("old"))
 

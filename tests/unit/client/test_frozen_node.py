@@ -11,10 +11,10 @@ from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.network import connection
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import NodeId
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, client_of
-from tests.unit.execution.ledger import id16
-from tests.unit.health.world import BERG, batch
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, client_of
+from tests.support.health.world import BERG, batch
+from tests.support.ledger.ledger import id16
 
 
 @pytest.mark.slow

@@ -8,10 +8,10 @@ from p2pledger.health.access.log import EMPTY, LogHead, decode_line, line_hash
 from p2pledger.health.wire.api import GetLine, GetLog, LineReply, Reply, Request
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ProofError, Rejected
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.world import DOCTOR, PATIENT, PID
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.health.world import DOCTOR, PATIENT, PID
+from tests.support.ledger.ledger import hash32, id16
 
 LINES = 7
 

@@ -8,8 +8,8 @@ from p2pledger.client.links import Node
 from p2pledger.client.node_watch import NodeWatch
 from p2pledger.client.requests import Asker
 from p2pledger.client.timeouts import ClientTimeouts
-from tests.unit.client.chain import Chain
-from tests.unit.client.scripted_nodes import ACCOUNT, NODES, Script, ScriptedLinks
+from tests.support.client.chain import Chain
+from tests.support.client.scripted_nodes import ACCOUNT, NODES, Script, ScriptedLinks
 
 FAULTS = [Script(is_dead=True), Script(is_hung=True), Script(height=9), Script(is_ready=False)]
 

@@ -32,11 +32,11 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import Nonce
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import QUICK, HonestNode, MisbehavingNode, client_of, status_of
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import QUICK, HonestNode, MisbehavingNode, client_of, status_of
+from tests.support.health.world import BERG, TAL
+from tests.support.ledger.ledger import key
 from tests.unit.client.test_ledger import recorded
-from tests.unit.execution.ledger import key
-from tests.unit.health.world import BERG, TAL
 
 pytestmark = pytest.mark.slow
 

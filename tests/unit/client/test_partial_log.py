@@ -20,14 +20,14 @@ from p2pledger.primitives.errors import ProofError, Unavailable
 from p2pledger.records import patient_export
 from p2pledger.records.audit.balp import audit_bundle
 from p2pledger.records.audit.gaps import loss_sentences
-from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.health.world import PATIENT, PID
 from tests.unit.client.test_log_pages import LINES, chain
-from tests.unit.health.world import PATIENT, PID
 from tests.unit.records.test_later_exports import verdict
 
 pytestmark = pytest.mark.slow
 __all__ = ["chain"]
-RECORDED = Path(__file__).parents[2] / "vectors" / "log_with_gaps.json"
+RECORDED = Path(__file__).parents[2] / "releases" / "vectors" / "log_with_gaps.json"
 
 
 def lacking(chain, *lost, forged=()):

@@ -16,10 +16,10 @@ from p2pledger.network.clients import ClientServer
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, PeerFault, ProofError, Rejected, Unavailable
 from p2pledger.primitives.ids import NodeId
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, MisbehavingNode
-from tests.unit.execution.ledger import id16, key
-from tests.unit.health.world import PATIENT
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, MisbehavingNode
+from tests.support.health.world import PATIENT
+from tests.support.ledger.ledger import id16, key
 
 STRANGER = key("stranger")
 

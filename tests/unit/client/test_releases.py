@@ -14,12 +14,12 @@ from p2pledger.health.key_release.release_receipts import Released, ReleaseRecei
 from p2pledger.health.wire.api import GetLog, Reply, Request
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ProofError
-from tests.attack import Without
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
-from tests.unit.execution.ledger import id16
-from tests.unit.health.charts import Chart
-from tests.unit.health.world import PATIENT, PID
+from tests.support.attack import Without
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.health.charts import Chart
+from tests.support.health.world import PATIENT, PID
+from tests.support.ledger.ledger import id16
 
 ACCESS, OTHER = id16("access"), id16("other")
 

@@ -8,7 +8,7 @@ from p2pledger.client.links import Node
 from p2pledger.client.shares import ask_all
 from p2pledger.health.wire.api import SharesReply
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
-from tests.unit.health.charts import Chart
+from tests.support.health.charts import Chart
 
 CHART = Chart()
 FOUNDING = CHART.world.founding

@@ -9,10 +9,10 @@ from p2pledger.client.threshold_keys import audit_releases, standing
 from p2pledger.health.key_release.release_receipts import Released, ReleaseReceipt
 from p2pledger.health.threshold.dkg import CeremonyId, Phase
 from p2pledger.primitives.errors import Code
-from tests.unit.execution.ledger import id16
-from tests.unit.health.ceremonies import keepers_of
-from tests.unit.health.charts import Chart
-from tests.unit.health.world import World
+from tests.support.health.ceremonies import keepers_of
+from tests.support.health.charts import Chart
+from tests.support.health.world import World
+from tests.support.ledger.ledger import id16
 
 
 class Proven:

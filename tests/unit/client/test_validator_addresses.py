@@ -12,7 +12,7 @@ from p2pledger.execution import keys
 from p2pledger.execution.addresses import Publication
 from p2pledger.network.status_api import AddressesReply, GetStatus
 from p2pledger.primitives.codec import encode
-from tests.unit.execution.ledger import founding_of
+from tests.support.ledger.ledger import founding_of
 
 
 async def found(

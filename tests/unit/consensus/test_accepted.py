@@ -8,7 +8,7 @@ from p2pledger.consensus.accepted import AcceptedBlocks
 from p2pledger.consensus.messages import Certificate
 from p2pledger.consensus.window import Window
 from p2pledger.primitives.ids import Height, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.anchor import Anchor, check_anchor, check_receipt, effects_root_in
 from p2pledger.primitives.errors import ProofError
 from p2pledger.primitives.ids import ChainId, Epoch, Height
-from tests.scenarios.stage import Stage
-from tests.unit.client.chain import Chain
-from tests.unit.health.world import PATIENT
+from tests.support.client.chain import Chain
+from tests.support.health.world import PATIENT
+from tests.support.ledger.consensus_stage import Stage
 
 FIRST, SECOND = b"1" * 32, b"2" * 32
 

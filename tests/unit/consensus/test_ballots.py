@@ -5,7 +5,7 @@ import pytest
 from p2pledger.consensus.ballots import Ballots
 from p2pledger.consensus.messages import Ballot, PrePrepare
 from p2pledger.primitives.ids import Epoch, Height, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

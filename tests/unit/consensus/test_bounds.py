@@ -6,7 +6,7 @@ import pytest
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Message, Signed
 from p2pledger.primitives.ids import Epoch, Signature
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

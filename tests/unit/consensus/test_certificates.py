@@ -8,7 +8,7 @@ from p2pledger.consensus.messages import Certificate, Vote, ballot_statement
 from p2pledger.primitives.crypto import verify
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Epoch, Height, Signature, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

@@ -13,11 +13,11 @@ from p2pledger.consensus.messages import Certificate, Commit, statement
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import Epoch, Height, View
-from tests.attack import Without
-from tests.scenarios.epochs import FIRST, FOUNDERS, FOUNDING, NEWCOMERS, passage
-from tests.scenarios.epochs import certificate as certificate_of
-from tests.unit.chain.lost import LostChain, validator_key_of
-from tests.unit.execution.ledger import founding_of, key
+from tests.support.attack import Without
+from tests.support.ledger.epochs import FIRST, FOUNDERS, FOUNDING, NEWCOMERS, passage
+from tests.support.ledger.epochs import certificate as certificate_of
+from tests.support.ledger.ledger import founding_of, key
+from tests.support.ledger.lost import LostChain, validator_key_of
 
 LOST = LostChain()
 VOTERS = LOST.founding.validators

@@ -13,8 +13,8 @@ from p2pledger.consensus.verification import verify_message
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import Epoch, Height, View
-from tests.attack import Without
-from tests.scenarios.epochs import (
+from tests.support.attack import Without
+from tests.support.ledger.epochs import (
     FIRST,
     FOUNDERS,
     FOUNDING,

@@ -4,7 +4,7 @@ import pytest
 
 from p2pledger.consensus.forks import ForkError, check_for_fork
 from p2pledger.consensus.window import Conflict
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 def test_a_rival_of_a_block_that_a_later_view_has_committed_is_a_fork_only_if_it_is_committed_too():

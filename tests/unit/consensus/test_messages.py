@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from p2pledger.consensus.messages import contradicts, same_statement
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

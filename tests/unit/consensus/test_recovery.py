@@ -7,7 +7,7 @@ from p2pledger.consensus.journal import BlockRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare, slot
 from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS, FirstStart, HighWaterMark, Recovery, is_forgotten
 from p2pledger.primitives.ids import Epoch, Height, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

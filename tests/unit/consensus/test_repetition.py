@@ -6,7 +6,7 @@ from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Message, PrePrepare
 from p2pledger.primitives.ids import Epoch, Height, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Commit, Prepare, PrePrepare, Signed, ViewChange
 from p2pledger.consensus.replica import Replica
 from p2pledger.primitives.ids import Epoch, Height, Signature, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS, HighWaterMark
 from p2pledger.consensus.replica import Replica
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

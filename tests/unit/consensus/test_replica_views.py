@@ -7,7 +7,7 @@ from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import NewView, Prepare, Signed, ViewChange, slot
 from p2pledger.primitives.ids import Epoch, Signature, View
-from tests.scenarios.stage import Stage, parameters
+from tests.support.ledger.consensus_stage import Stage, parameters
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import BlockRecord, LockRecord, VoteRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare
 from p2pledger.primitives.ids import Epoch, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from p2pledger.consensus.journal import BlockRecord, VoteRecord
 from p2pledger.consensus.messages import Message, slot
 from p2pledger.consensus.statements import COMMIT, NEW_VIEW, PRE_PREPARE, PREPARE, VIEW_CHANGE, OwnStatements
 from p2pledger.primitives.ids import Height, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

@@ -1,4 +1,6 @@
-"""P11: what the door lets in beside what it keeps out (tests/scenarios/test_doors.py, test_door_attacks.py)."""
+"""P11: what the door lets in beside what it keeps out (tests/unit/consensus/scenarios/test_doors.py,
+test_door_attacks.py).
+"""
 
 import msgspec
 import pytest
@@ -8,7 +10,7 @@ from p2pledger.consensus.messages import Message, PrePrepare
 from p2pledger.consensus.verification import verify_message
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Epoch, Height
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 replace = msgspec.structs.replace
 

@@ -8,7 +8,7 @@ from p2pledger.consensus.forks import RivalClaims
 from p2pledger.consensus.messages import Signed, ViewChange
 from p2pledger.consensus.view_change import ViewChanges, quoted, select_tip
 from p2pledger.primitives.ids import View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

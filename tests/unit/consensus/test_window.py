@@ -5,7 +5,7 @@ import pytest
 from p2pledger.chain.block import Header
 from p2pledger.consensus import effects as do
 from p2pledger.consensus.window import Conflict, Missing, Window
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 
 @pytest.fixture

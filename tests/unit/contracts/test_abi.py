@@ -1,4 +1,4 @@
-"""`contract abi` describes a contract. tests/applications/test_typescript.py compiles and uses what it writes."""
+"""`contract abi` describes a contract. tests/processes/sdk/test_typescript.py compiles and uses what it writes."""
 
 import json
 import re

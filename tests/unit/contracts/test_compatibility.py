@@ -4,7 +4,7 @@ import pytest
 
 from p2pledger.contracts.testing import Sandbox
 from p2pledger.primitives.errors import InvalidInput
-from tests.fuzz.contract_programs import CALL
+from tests.generated.fuzz.contract_programs import CALL
 
 OWNER = """class Line(NamedTuple):
     code: Code

@@ -15,8 +15,8 @@ from p2pledger.contracts.testing import Sandbox
 from p2pledger.contracts.tree import FlatTree, Node
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
-from tests.fuzz.contract_programs import CALL, survey
-from tests.fuzz.contracts import POLICY, sample
+from tests.generated.fuzz.contract_programs import CALL, survey
+from tests.generated.fuzz.contracts import POLICY, sample
 
 TOP = "class Row(NamedTuple): a: int\nrows = Table[int, Row]()\n"
 ACTION = TOP + "@action\ndef f(call: Call, x: int, t: tuple[int, ...]) -> None:\n    "

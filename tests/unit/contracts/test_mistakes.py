@@ -11,7 +11,7 @@ from p2pledger.contracts.faults import Source, describe_possible
 from p2pledger.contracts.parser import translate
 from p2pledger.contracts.testing import Faulted, Sandbox
 from p2pledger.primitives.errors import InvalidInput
-from tests.fuzz.contract_programs import CALL
+from tests.generated.fuzz.contract_programs import CALL
 
 HEAD = "class Row(NamedTuple): a: int\nrows = Table[int, Row]()\n"
 ACTION = HEAD + "@action\ndef f(call: Call, x: int, t: tuple[int, ...]) -> None:\n"

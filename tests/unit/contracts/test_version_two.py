@@ -18,7 +18,7 @@ from p2pledger.contracts.tree import count_nodes, decode_tree, encode_tree
 from p2pledger.contracts.values import CODE
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
-from tests.fuzz.contract_programs import CALL
+from tests.generated.fuzz.contract_programs import CALL
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "contracts"
 TOP = """from typing import NamedTuple

@@ -53,13 +53,13 @@ from p2pledger.records.wire.wire import (
     ObjectReply,
     PutObject,
 )
-from tests.alerts import shows
-from tests.s3 import BUCKET, serving
-from tests.unit.custodian.test_ingest import CUSTODIAN
-from tests.unit.execution.ledger import id16
-from tests.unit.health.charts import Chart
-from tests.unit.node.test_home import consortium
-from tests.unit.vault.test_volumes import Volume
+from tests.support.alerts import shows
+from tests.support.health.charts import Chart
+from tests.support.ledger.ledger import id16
+from tests.support.s3 import BUCKET, serving
+from tests.unit.custodian.ingest.test_ingest import CUSTODIAN
+from tests.unit.home.test_home import consortium
+from tests.unit.records.objects.test_volumes import Volume
 
 pytestmark = pytest.mark.slow
 

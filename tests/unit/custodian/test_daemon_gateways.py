@@ -17,7 +17,7 @@ from p2pledger.records.vault import Vault
 from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.records.wire.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Wallet
-from tests.unit.cli.town import NAMES, Town, run, town_in
+from tests.support.client.town import NAMES, Town, run, town_in
 
 OURS, THEIRS = (SigningKey(sha256(name)) for name in (b"our gateway", b"somebody's gateway"))
 SETTINGS = f"""

@@ -1,6 +1,6 @@
 """The files in which release 0.3.0 keeps a custodian's state are imported whole, wherever the import is killed.
 
-files-of-0.3.0.tar.xz was written by that release's classes, on the chain of `tests.unit.client.chain`.
+files-of-0.3.0.tar.xz was written by that release's classes, on the chain of `tests.support.client.chain`.
 The files `.aside` and `.returned` are from the last commit that wrote files, because the release has neither.
 """
 
@@ -29,10 +29,10 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError
 from p2pledger.records.withheld import WithheldFile
 from p2pledger.service.database.sql.sqlite import SqliteConnection
-from tests.unit.client.chain import Chain
-from tests.unit.execution.ledger import id16
-from tests.unit.health.world import PID
-from tests.unit.node.test_home import consortium
+from tests.support.client.chain import Chain
+from tests.support.health.world import PID
+from tests.support.ledger.ledger import id16
+from tests.unit.home.test_home import consortium
 from tests.unit.records.test_emergency import READER, SUMMARY, capsule, house, shelf_in, tables_in
 
 pytestmark = pytest.mark.slow

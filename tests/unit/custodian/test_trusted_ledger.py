@@ -10,8 +10,8 @@ from p2pledger.custodian.trusted_ledger import TrustedLedger, _content
 from p2pledger.health.wire.api import BlockReply, CurrentReply, GetCurrent
 from p2pledger.health.wire.patient_api import ConsentStateReply, MergedConsentsReply
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from tests.unit.client.chain import Chain
-from tests.unit.client.scripted_nodes import ACCOUNT, NODES, Script, ScriptedLinks
+from tests.support.client.chain import Chain
+from tests.support.client.scripted_nodes import ACCOUNT, NODES, Script, ScriptedLinks
 
 OWN, FASTEST, *REST = NODES
 

@@ -21,8 +21,8 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BatchId, Bytes32, Epoch, Height, NodeId, View
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.world import World
-from tests.attack import Without
-from tests.interfaces.chains import CHAIN, GENESIS, append, body, header
+from tests.support.attack import Without
+from tests.support.node.chains import CHAIN, GENESIS, append, body, header
 
 pytestmark = pytest.mark.slow
 

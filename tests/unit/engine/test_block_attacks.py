@@ -20,8 +20,8 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height, Millis
 from p2pledger.sim.application import RegisterApplication
-from tests.attack import Check, Without
-from tests.scenarios.stage import Stage
+from tests.support.attack import Check, Without
+from tests.support.ledger.consensus_stage import Stage
 from tests.unit.engine.test_proposals import (
     FOUNDING,
     GENESIS,

@@ -21,8 +21,8 @@ from p2pledger.primitives.ids import ChainId, Millis, NodeId, Nonce, Signature
 from p2pledger.sim.application import Put
 from p2pledger.sim.consortium import WALL_START_MS, seeded_key
 from p2pledger.sim.world import World
-from tests.attack import Check, Without
-from tests.unit.engine.routers import Graph, line
+from tests.support.attack import Check, Without
+from tests.support.ledger.routers import Graph, line
 from tests.unit.engine.test_pools import transaction
 from tests.unit.engine.test_proposals import CONSORTIUM, FOUNDING, NOW, pooled
 

@@ -20,7 +20,7 @@ from p2pledger.engine.observers import (
 )
 from p2pledger.primitives.ids import ChainId, Height, Millis, NodeId
 from p2pledger.sim.consortium import seeded_key
-from tests.attack import Without
+from tests.support.attack import Without
 
 CHAIN = ChainId(bytes(32))
 MEMBERS = [seeded_key("member", i) for i in range(3)]

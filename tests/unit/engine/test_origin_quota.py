@@ -19,7 +19,7 @@ from p2pledger.primitives.ids import BatchId, ChainId, Height, Millis, NodeId, N
 from p2pledger.sim.application import Put
 from p2pledger.sim.consortium import seeded_key
 from p2pledger.sim.world import World
-from tests.attack import Without
+from tests.support.attack import Without
 
 CHAIN = ChainId(bytes(32))
 NOW = Millis(1_000_000_000)

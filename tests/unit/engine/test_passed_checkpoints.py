@@ -14,8 +14,8 @@ from p2pledger.health.protocol_versions import three
 from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.ids import Millis, Nonce
 from p2pledger.state import tree
-from tests.unit.execution.ledger import GENESIS_MS, founding_of, key
-from tests.unit.health.world import BERG, registration
+from tests.support.health.world import BERG, registration
+from tests.support.ledger.ledger import GENESIS_MS, founding_of, key
 
 FOUNDING = founding_of(["Berg", "Tal", "See", "Wald"], rules=3)
 HEIGHT = b"\xff height"

@@ -9,7 +9,7 @@ from p2pledger.engine.peer_activity import SILENCE_MS_LEAST, PeerActivity
 from p2pledger.engine.timers import Timers
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, NodeId, Signature, View
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 ALL = (0, 1, 2, 3)
 

@@ -13,7 +13,7 @@ from p2pledger.engine.sync import check_range
 from p2pledger.node.storage.memory import MemoryLedgerStore
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, Height
-from tests.scenarios.epochs import FIRST, FOUNDING, NEWCOMERS, certificate, last_block, passage
+from tests.support.ledger.epochs import FIRST, FOUNDING, NEWCOMERS, certificate, last_block, passage
 
 PASSAGE = passage(FIRST, NEWCOMERS)
 CHARTERS = EpochConfigs(FOUNDING)

@@ -10,7 +10,7 @@ from p2pledger.engine.messages import BatchRequest, Inquiry, Relay, parse_messag
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import NodeId
-from tests.unit.engine.routers import Graph, line, mesh, ring, star
+from tests.support.ledger.routers import Graph, line, mesh, ring, star
 
 
 @pytest.mark.parametrize("shape", [line, ring, star, mesh])

@@ -19,8 +19,8 @@ from p2pledger.primitives.signatures import Check, SignatureRule, cofactored, ex
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.members import adopt
 from p2pledger.sim.world import World
+from tests.releases.vectors.odd import OddKey
 from tests.unit.engine.test_checkpoints import CONSORTIUM, FOUNDING
-from tests.vectors.odd import OddKey
 
 ORIGIN = CONSORTIUM.nodes[0]
 LIAR, BEARER = NodeId(ORIGIN.public), NodeId(CONSORTIUM.nodes[1].public)

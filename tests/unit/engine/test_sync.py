@@ -2,7 +2,7 @@
 
 from p2pledger.engine.sync import RETRY_MS, Syncer
 from p2pledger.primitives.ids import Height, NodeId
-from tests.scenarios.stage import Stage
+from tests.support.ledger.consensus_stage import Stage
 
 NODES = [NodeId(bytes([number]) * 32) for number in range(3)]
 

@@ -25,7 +25,7 @@ from p2pledger.engine.statesync import install, pruned_blocks, serve
 from p2pledger.engine.statesync.received import ReceivedState
 from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.ids import BatchId, Height
-from tests.attack import Without
+from tests.support.attack import Without
 from tests.unit.engine.neighbours import STEP_MS, TIP, Change, Neighbour, Street, empty_ledger, ledger_with
 
 pytestmark = pytest.mark.slow

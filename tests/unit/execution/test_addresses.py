@@ -11,8 +11,8 @@ from p2pledger.health.queries import may_read_state
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import NodeId
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.world import World, account
+from tests.support.health.world import World, account
+from tests.support.ledger.ledger import hash32, id16, key
 
 HERE = Addresses(client=Endpoint.parse("ledger.berg.example:7421"), vault=Endpoint.parse("192.0.2.7:7423"))
 

@@ -7,8 +7,8 @@ from p2pledger.execution.execute import BlockEffects, execute_block
 from p2pledger.execution.windows import WINDOW, UsedNumbers
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
-from tests.attack import Without
-from tests.unit.execution.ledger import Ledger, codes, founding_of
+from tests.support.attack import Without
+from tests.support.ledger.ledger import Ledger, codes, founding_of
 from tests.unit.execution.test_execute import ALICE, EVE, Add, Notes, Put, note
 
 

@@ -15,9 +15,9 @@ from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
-from tests.unit.chain.lost import LostChain, signed, validator_key_of
-from tests.unit.execution.ledger import Ledger, founding_of, key
-from tests.unit.execution.members import newcomer
+from tests.support.ledger.ledger import Ledger, founding_of, key
+from tests.support.ledger.lost import LostChain, signed, validator_key_of
+from tests.support.ledger.members import newcomer
 
 LOST = LostChain()
 CONTINUED = LOST.continuation([LOST.closing("North"), LOST.closing("East")])

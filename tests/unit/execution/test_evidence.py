@@ -24,7 +24,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import BlockHash, ChainId, Epoch, Height, NodeId, Signature, ValidatorId, View
 from p2pledger.sim.application import Put, RegisterApplication
-from tests.unit.execution.ledger import Ledger, codes, founding_of, hash32, key
+from tests.support.ledger.ledger import Ledger, codes, founding_of, hash32, key
 
 LIAR, OTHER = key("validator of Berg"), key("validator of Tal")
 NODE, OWN_NODE = key("node of See"), key("node of Berg")

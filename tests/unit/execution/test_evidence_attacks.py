@@ -13,8 +13,8 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import ChainId, Epoch, Height, Signature, View
 from p2pledger.sim.application import Put, RegisterApplication
-from tests.attack import Check, Without
-from tests.unit.execution.ledger import Ledger, hash32, key
+from tests.support.attack import Check, Without
+from tests.support.ledger.ledger import Ledger, hash32, key
 from tests.unit.execution.test_evidence import FOUNDING, LIAR, NODE, PREPARES, proof, said
 
 FIRST, SECOND = PREPARES

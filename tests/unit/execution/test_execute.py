@@ -14,7 +14,7 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, Refused, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView, Writes
-from tests.unit.execution.ledger import HOUR_MS, Ledger, codes, founding_of, key
+from tests.support.ledger.ledger import HOUR_MS, Ledger, codes, founding_of, key
 
 ALICE, BOB, EVE = key("alice"), key("bob"), key("eve")
 

@@ -9,8 +9,8 @@ from p2pledger.execution.proposals import ExtendedParametersChange, ParametersCh
 from p2pledger.node.genesis.ceremony import parse_parameters
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, InvalidInput
-from tests.unit.execution.ledger import founding_of, key
-from tests.unit.execution.members import Members, admission
+from tests.support.ledger.ledger import founding_of, key
+from tests.support.ledger.members import Members, admission
 
 QUICK = ExtendedParameters(notice_ms=60_000)
 

@@ -19,12 +19,12 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Epoch
-from tests.unit.execution.ledger import id16, key
-from tests.unit.execution.members import NAMES, Members, admission, removal, validator
+from tests.support.health.charts import Chart
+from tests.support.health.seats import active, run, seats_of, until_active
+from tests.support.health.world import World
+from tests.support.ledger.ledger import id16, key
+from tests.support.ledger.members import NAMES, Members, admission, removal, validator
 from tests.unit.execution.test_evidence import PREPARES, proof
-from tests.unit.health.charts import Chart
-from tests.unit.health.seats import active, run, seats_of, until_active
-from tests.unit.health.world import World
 
 pytestmark = pytest.mark.slow
 

@@ -13,9 +13,9 @@ from p2pledger.health.protocol_versions import two
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height, NodeId
-from tests.attack import Without
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.execution.members import NAMES, Members, admission, new_key, newcomer, removal, validator
+from tests.support.attack import Without
+from tests.support.ledger.ledger import hash32, id16, key
+from tests.support.ledger.members import NAMES, Members, admission, new_key, newcomer, removal, validator
 
 SLOWER = ParametersChange(Parameters(timeout_ms=2_000))
 

@@ -12,8 +12,8 @@ from p2pledger.execution import proposals
 from p2pledger.execution.proposals import SeatsChange
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
-from tests.unit.execution.ledger import id16
-from tests.unit.execution.members import NAMES, Members, newcomer, validator
+from tests.support.ledger.ledger import id16
+from tests.support.ledger.members import NAMES, Members, newcomer, validator
 
 pytestmark = pytest.mark.slow
 

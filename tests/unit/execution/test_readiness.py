@@ -7,8 +7,8 @@ from p2pledger.execution.proposals import RulesChange
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId
-from tests.unit.execution.ledger import key
-from tests.unit.execution.members import NAMES, Members, removal
+from tests.support.ledger.ledger import key
+from tests.support.ledger.members import NAMES, Members, removal
 
 
 def owed(members: Members, name: str, rules_known: int = 2) -> list[Ready]:

@@ -6,8 +6,8 @@ from p2pledger.execution.tree_depth import step_for
 from p2pledger.health.protocol_versions import three
 from p2pledger.primitives.errors import Code
 from p2pledger.state.tree_shape import BUCKETS, SHAPE_KEY, TreeShape
-from tests.unit.execution.ledger import key
-from tests.unit.execution.members import Members
+from tests.support.ledger.ledger import key
+from tests.support.ledger.members import Members
 from tests.unit.execution.test_extended_parameters import QUICK, adopt
 
 

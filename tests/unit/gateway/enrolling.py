@@ -28,7 +28,7 @@ from p2pledger.health.access import log
 from p2pledger.health.enrolment.status import PatientStatus, status_of
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.wire.links import VaultConnectionPool
-from tests.unit.cli.town import run
+from tests.support.client.town import run
 from tests.unit.gateway.place import PATIENT, Place, ids, observation, place_in
 
 MRN = "urn:example:enrolment:mrn"

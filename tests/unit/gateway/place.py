@@ -63,8 +63,8 @@ from p2pledger.service.http.client import client
 from p2pledger.state.view import Writes
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
-from tests.unit.cli.town import NAMES, HomesChain, TownNode, condition_of
-from tests.unit.execution.ledger import GENESIS_MS
+from tests.support.client.town import NAMES, HomesChain, TownNode, condition_of
+from tests.support.ledger.ledger import GENESIS_MS
 
 AUDIENCE = "https://fhir.city.example/r4"
 HOUR_MS = 3_600_000

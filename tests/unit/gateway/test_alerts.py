@@ -1,4 +1,6 @@
-"""The gateway's metrics show the faults that its alerts are about. tests/system/test_alerts.py fires the rules."""
+"""The gateway's metrics show the faults that its alerts are about. tests/processes/system/test_alerts.py fires the
+rules.
+"""
 
 import re
 from contextlib import suppress
@@ -19,9 +21,9 @@ from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.health import ops_app
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.service.http.errors import RequestError
-from tests.alerts import RULES, shows
+from tests.support.alerts import RULES, shows
+from tests.unit.gateway.disclosure.test_late_reports import SEARCH, outage, send_journal
 from tests.unit.gateway.place import HOUR_MS, Place, observation, place_in
-from tests.unit.gateway.test_late_reports import SEARCH, outage, send_journal
 
 
 @pytest.mark.slow

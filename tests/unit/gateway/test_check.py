@@ -15,7 +15,7 @@ from p2pledger.custodian.staff.registration import Staff
 from p2pledger.gateway.health import check_gateway, may_miss_merges, run_checks
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.primitives.errors import Code, Rejected
-from tests.unit.cli.town import run
+from tests.support.client.town import run
 from tests.unit.gateway.place import Place
 
 pytestmark = pytest.mark.slow

@@ -17,11 +17,11 @@ from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySe
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.service.http.client import client
 from p2pledger.wallet.keyring import PersonKeys
-from tests.unit.client.readers import PATIENT_BOX, Ward
-from tests.unit.custodian.stage import StagedCustodian
-from tests.unit.execution.ledger import id16
+from tests.support.client.readers import PATIENT_BOX, Ward
+from tests.support.custodian.stage import StagedCustodian
+from tests.support.health.world import PATIENT, PID
+from tests.support.ledger.ledger import id16
 from tests.unit.gateway.place import ids
-from tests.unit.health.world import PATIENT, PID
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ import pytest
 
 from p2pledger.gateway.serve import public_port
 from p2pledger.primitives.errors import ConfigError
-from tests.unit.gateway.test_http_server import own_certificate
+from tests.unit.service.http.test_http_server import own_certificate
 
 SETTINGS = SimpleNamespace(listen="0.0.0.0:8443", certificate="tls.pem", certificate_key="")
 

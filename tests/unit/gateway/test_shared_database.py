@@ -10,13 +10,13 @@ from p2pledger.gateway import hints
 from p2pledger.gateway.config import ExportsSection
 from p2pledger.gateway.operations import subscription_sender
 from p2pledger.home.store_settings import StoreSection
-from tests import s3
-from tests.postgres import PostgresServer, settings_of
+from tests.support import s3
+from tests.support.postgres import PostgresServer, settings_of
+from tests.unit.gateway.operations.test_bulk_data import ids_in
+from tests.unit.gateway.operations.test_export import fetch, finished
+from tests.unit.gateway.operations.test_subscription_store import Subscriber, subscribe
 from tests.unit.gateway.place import ids, observation
-from tests.unit.gateway.test_bulk_data import ids_in
-from tests.unit.gateway.test_export import fetch, finished
-from tests.unit.gateway.test_search import ANN, next_page
-from tests.unit.gateway.test_subscription_store import Subscriber, subscribe
+from tests.unit.gateway.search.test_search import ANN, next_page
 from tests.unit.gateway.test_twins import until, with_located_records
 from tests.unit.gateway.twins import balanced, twin
 from tests.unit.gateway.two_hospitals import warnings

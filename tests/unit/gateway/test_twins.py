@@ -13,13 +13,13 @@ from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.overlay_export import OverlayExport
 from p2pledger.gateway.writes import overlay
 from p2pledger.service.database import file_locks, lock_rows
+from tests.unit.gateway.operations.test_bulk_data import consenting, ids_in
+from tests.unit.gateway.operations.test_export import fetch, finished, ordered
+from tests.unit.gateway.operations.test_subscription_store import Subscriber, subscribe
 from tests.unit.gateway.place import ids, observation
-from tests.unit.gateway.test_bulk_data import consenting, ids_in
-from tests.unit.gateway.test_directory import EVERYTHING, HIV, MADE, PRESCRIPTION, WITH_DRUGS
-from tests.unit.gateway.test_export import fetch, finished, ordered
-from tests.unit.gateway.test_merged_chart import fill
-from tests.unit.gateway.test_search import ANN, binary, dated, next_page
-from tests.unit.gateway.test_subscription_store import Subscriber, subscribe
+from tests.unit.gateway.search.test_search import ANN, binary, dated, next_page
+from tests.unit.gateway.sources.test_directory import EVERYTHING, HIV, MADE, PRESCRIPTION, WITH_DRUGS
+from tests.unit.gateway.sources.test_merged_chart import fill
 from tests.unit.gateway.twins import balanced, outage, twin
 from tests.unit.gateway.two_hospitals import entries, lakeside, matches
 from tests.unit.gateway.vaults import finding, vault_place

@@ -50,12 +50,12 @@ from p2pledger.service.http.auth.settings import TokensSection
 from p2pledger.service.http.auth.tokens import Provider
 from p2pledger.service.http.client import client
 from p2pledger.service.role_limits import RoleLimitTable
-from tests.unit.client.chain import Chain
-from tests.unit.client.readers import CUSTODIAN, Ward
-from tests.unit.custodian.stage import GATEWAY, StagedCustodian
-from tests.unit.execution.ledger import id16
+from tests.support.client.chain import Chain
+from tests.support.client.readers import CUSTODIAN, Ward
+from tests.support.custodian.stage import GATEWAY, StagedCustodian
+from tests.support.health.world import BERG, PID
+from tests.support.ledger.ledger import id16
 from tests.unit.gateway.place import PATIENT
-from tests.unit.health.world import BERG, PID
 
 SYSTEM = "urn:berg:patients"
 ANN = ("ann", PID)

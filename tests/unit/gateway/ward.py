@@ -1,6 +1,6 @@
 """A ward with its patients, for the tests of searches across patients."""
 
-from tests.unit.gateway.test_access_details import details
+from tests.unit.gateway.disclosure.test_access_details import details
 
 WARD = "Encounter?location=Location/ward&status=in-progress"
 

@@ -12,11 +12,11 @@ from p2pledger.health.threshold_key.share_reports import ShareReport
 from p2pledger.primitives.errors import Code
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
-from tests.unit.execution.ledger import hash32
-from tests.unit.execution.members import validator
-from tests.unit.health.ceremonies import Keeper
-from tests.unit.health.seats import Seat, active, until_active
-from tests.unit.health.test_holder_rules import Consortium
+from tests.support.health.ceremonies import Keeper
+from tests.support.health.seats import Seat, active, until_active
+from tests.support.ledger.ledger import hash32
+from tests.support.ledger.members import validator
+from tests.unit.health.threshold_key.test_holder_rules import Consortium
 
 FIRST, REFRESH, SECOND = CeremonyId(1, 0, 0), CeremonyId(1, 1, 0), CeremonyId(2, 0, 0)
 FOUR = ("Berg", "Tal", "See", "Wald")

@@ -16,8 +16,8 @@ from p2pledger.health.identity.directory import KeyRotated
 from p2pledger.health.key_release.release_receipts import SharesReleased
 from p2pledger.health.records.erasure import ErasureCertified
 from p2pledger.health.records.integrity import IntegrityAlerted
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.world import PID, account
+from tests.support.health.world import PID, account
+from tests.support.ledger.ledger import hash32, id16
 
 DECIDED = AccessDecided(id16("access"), PID, 0, "policy", None, "TREAT", 1, hash32("line"))
 CASES = [

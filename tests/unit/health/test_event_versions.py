@@ -13,7 +13,7 @@ from p2pledger.health.enrolment.contracts import PatientsEnrolled
 from p2pledger.health.event_versions import EVENT_TAGS, event_for, events_for
 from p2pledger.health.registry import AnyEvent
 from p2pledger.primitives.codec import encode
-from tests.unit.execution.ledger import hash32, id16
+from tests.support.ledger.ledger import hash32, id16
 
 BY_PAPER = AccessDecided(id16("access"), id16("Ann"), 0, "paper", id16("form"), "TREAT", 1, hash32("line"))
 

@@ -11,9 +11,9 @@ from p2pledger.health.identity.guardian_state import Freeze, freeze_bytes
 from p2pledger.health.identity.membership import OrganisationSuspend
 from p2pledger.health.protocol_versions import three
 from p2pledger.primitives.errors import Code, Refused
-from tests.unit.execution.ledger import HOUR_MS, hash32, id16
-from tests.unit.health.guarded import AUNT, BROTHER, Guarded, approvals
-from tests.unit.health.world import BERG, PID, SEE, TAL, WALD, World, account, registration
+from tests.support.health.guarded import AUNT, BROTHER, Guarded, approvals
+from tests.support.health.world import BERG, PID, SEE, TAL, WALD, World, account, registration
+from tests.support.ledger.ledger import HOUR_MS, hash32, id16
 
 
 def opens_account(world, sender, *operations):

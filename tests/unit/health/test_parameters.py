@@ -4,7 +4,7 @@ import pytest
 
 from p2pledger.chain.genesis import Parameters
 from p2pledger.health import parameters
-from tests.unit.health.world import World
+from tests.support.health.world import World
 
 
 @pytest.mark.parametrize(("broken", "accesses", "expected"), [(2, 2_000, True), (2, 2_001, False), (1, 1, False)])

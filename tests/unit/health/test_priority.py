@@ -11,9 +11,9 @@ from p2pledger.health.priority import HealthPriorityRules
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.enrolled import ANN_KEY, TWIN, Enrolled
-from tests.unit.health.world import BERG, PATIENT
+from tests.support.health.enrolled import ANN_KEY, TWIN, Enrolled
+from tests.support.health.world import BERG, PATIENT
+from tests.support.ledger.ledger import hash32, id16, key
 
 
 def attempt(world: Enrolled, sender: SigningKey, operation: Record, cosigners: Sequence[SigningKey] = ()):

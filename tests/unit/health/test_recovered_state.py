@@ -9,10 +9,10 @@ from p2pledger.health import parameters
 from p2pledger.health.chain_recovery import UnreadableRecords, continuing_writes, unreadable_after_recovery
 from p2pledger.health.identity import directory
 from p2pledger.primitives.errors import Code, InvalidInput
-from tests.unit.execution.ledger import founding_of, hash32, id16
-from tests.unit.health.charts import Chart
-from tests.unit.health.one_time import OneTimeChart
-from tests.unit.health.world import BERG, World, account, batch
+from tests.support.health.charts import Chart
+from tests.support.health.one_time import OneTimeChart
+from tests.support.health.world import BERG, World, account, batch
+from tests.support.ledger.ledger import founding_of, hash32, id16
 
 
 @pytest.fixture

@@ -24,8 +24,8 @@ from p2pledger.health.trials import (
     study_of,
 )
 from p2pledger.primitives.errors import Code
-from tests.attack import Without
-from tests.unit.execution.ledger import Ledger, founding_of, hash32, id16, key
+from tests.support.attack import Without
+from tests.support.ledger.ledger import Ledger, founding_of, hash32, id16, key
 
 SPONSOR, OTHER = key("Berg"), key("Tal")
 STUDY = id16("study")

@@ -9,8 +9,8 @@ from p2pledger.health import upgrade
 from p2pledger.health.pruning import Prune
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.limits import PRUNE_DISTANCE_HEIGHTS
-from tests.unit.execution.ledger import id16, key
-from tests.unit.health.world import BERG, SEE, TAL, World
+from tests.support.health.world import BERG, SEE, TAL, World
+from tests.support.ledger.ledger import id16, key
 
 
 class Upgrading(World):

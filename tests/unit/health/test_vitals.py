@@ -10,10 +10,10 @@ from p2pledger.health.registry import decode_event
 from p2pledger.health.vitals import AHEAD_MS_MAX, VitalsAnchor, VitalsAnchored, anchor_hash, gateway_of
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes32, Millis
-from tests.attack import Without
-from tests.unit.execution.ledger import hash32, id16, key
+from tests.support.attack import Without
+from tests.support.health.world import BERG, DOCTOR, SEE, TAL, World
+from tests.support.ledger.ledger import hash32, id16, key
 from tests.unit.health.direct_calls import code_of
-from tests.unit.health.world import BERG, DOCTOR, SEE, TAL, World
 
 MONITOR = key("monitor")
 

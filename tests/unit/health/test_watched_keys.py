@@ -10,11 +10,11 @@ from p2pledger.health.policies.conditions import Condition
 from p2pledger.health.records.erasure import HolderRegister
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.enrolled import Enrolled
-from tests.unit.health.guarded import AUNT, BROTHER, Guarded
-from tests.unit.health.test_erasure import TWO, accepted, asked
-from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, PATIENT, PID, TAL, World, account, batch
+from tests.support.health.enrolled import Enrolled
+from tests.support.health.guarded import AUNT, BROTHER, Guarded
+from tests.support.health.world import BERG, DOCTOR, FOREVER_MS, PATIENT, PID, TAL, World, account, batch
+from tests.support.ledger.ledger import hash32, id16
+from tests.unit.health.records.test_erasure import TWO, accepted, asked
 
 ALWAYS_WATCHED = [
     state_keys.RULES,

@@ -20,7 +20,7 @@ from p2pledger.network.certificates import (
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import NodeId
-from tests.network.forgery import mint, self_signed_ca
+from tests.unit.network.forgery import mint, self_signed_ca
 
 KEY = SigningKey(bytes(range(32)))
 OTHER = SigningKey(bytes(32))

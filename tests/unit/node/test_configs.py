@@ -16,7 +16,7 @@ from p2pledger.hospital.findings import FindingsMetric
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
 from p2pledger.node.monitoring.metrics import make_metrics
-from tests.alerts import FAULTS
+from tests.support.alerts import FAULTS
 
 CONFIGS = Path(__file__).parents[3] / "configs"
 

@@ -36,7 +36,7 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, Millis, NodeId, N
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import Consortium, found
 from p2pledger.state.view import StateView
-from tests.alerts import shows
+from tests.support.alerts import shows
 
 
 class Witness:

@@ -10,9 +10,9 @@ from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Nonce
-from tests.unit.execution.ledger import id16, key
-from tests.unit.health.world import PID
-from tests.unit.node.test_server_attacks import OTHERS, by, server
+from tests.support.health.world import PID
+from tests.support.ledger.ledger import id16, key
+from tests.unit.node.client_port.test_server_attacks import OTHERS, by, server
 
 __all__ = ["server"]
 

@@ -31,7 +31,7 @@ from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Epoch, Height, NodeId
 from p2pledger.primitives.limits import FRAME_BYTES_MAX
-from tests.unit.node.lone import Lone, home_of_one, lone_node
+from tests.support.node.lone import Lone, home_of_one, lone_node
 
 pytestmark = pytest.mark.slow
 

@@ -31,9 +31,9 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from tests.support.node.lone import START_MS, Lone, home_of_one, lone_node
+from tests.unit.node.client_port.test_server import ask, copy_of, log_page, patient_of, registration
 from tests.unit.node.counter import server_of
-from tests.unit.node.lone import START_MS, Lone, home_of_one, lone_node
-from tests.unit.node.test_server import ask, copy_of, log_page, patient_of, registration
 
 pytestmark = pytest.mark.slow
 

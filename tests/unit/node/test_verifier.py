@@ -14,7 +14,7 @@ from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.node.verifier import CHUNK, CHUNK_SIGNATURES, Submission, Verifier
 from p2pledger.primitives.errors import Rejected
-from tests.unit.node.lone import home_of_one, lone_node
+from tests.support.node.lone import home_of_one, lone_node
 
 
 async def test_each_signature_of_a_submission_is_counted_once(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 from aiosmtpd.smtp import SMTP, AuthResult
 
 from p2pledger.home.config import Address
-from tests.unit.gateway.test_http_server import own_certificate
+from tests.unit.service.http.test_http_server import own_certificate
 
 LOGIN = ("pages", "open sesame")
 UNKNOWN = "nobody@example.org"

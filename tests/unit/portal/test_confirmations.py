@@ -20,9 +20,9 @@ from p2pledger.primitives.crypto import Domain, signed_bytes
 from p2pledger.primitives.errors import InvalidInput, Rejected, Unavailable
 from p2pledger.service.database.keys import StoreKeys
 from p2pledger.service.database.store import Store
-from tests.unit.execution.ledger import id16, key
+from tests.support.custodian.database_probes import raw_bytes
+from tests.support.ledger.ledger import id16, key
 from tests.unit.portal.test_staff_server import consoles_in
-from tests.unit.store.probes import raw_bytes
 
 READER, COLLEAGUE, OTHER = (SignedIn(name, name, 9e9, 1_000.0) for name in ("reader", "colleague", "other"))
 DEVICE, THEIRS = key("device"), key("their device")

@@ -17,7 +17,7 @@ from p2pledger.records.wire.effects_wire import DescribeEffects, NameEssentials,
 from p2pledger.records.wire.service import Caller
 from p2pledger.wallet.consents import Scope, grant_consent, revoke_consent
 from p2pledger.wallet.enrolment import objection
-from tests.unit.execution.ledger import hash32, id16
+from tests.support.ledger.ledger import hash32, id16
 from tests.unit.gateway.place import Place, place_in
 
 pytestmark = pytest.mark.slow

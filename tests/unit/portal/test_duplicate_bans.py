@@ -36,8 +36,8 @@ from p2pledger.records.wire.summary_wire import RecordWindow
 from p2pledger.service.database.sql.sqlite import SqliteConnection
 from p2pledger.service.http.portal_wire import LINKS_TARGET
 from p2pledger.wallet.consents import grant_consent
-from tests.unit.gateway.test_emergency_summary import summary
-from tests.unit.gateway.test_staff_readers import break_glass as read_in_emergency
+from tests.unit.gateway.operations.test_emergency_summary import summary
+from tests.unit.gateway.people.test_staff_readers import break_glass as read_in_emergency
 from tests.unit.portal.test_offline_notes import NOTE, doctor_and_patient, foreseeing_node, open_note  # noqa: F401
 from tests.unit.portal.test_staff_server import consoles_in
 

@@ -19,8 +19,8 @@ from p2pledger.portal.notices.server import notices_app
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes
 from p2pledger.primitives.errors import Code
+from tests.support.custodian.database_probes import raw_bytes, unreachable
 from tests.unit.portal.test_notices import HEAD, PID, READER, book_in
-from tests.unit.store.probes import raw_bytes, unreachable
 
 KEY, CHAIN, OTHER = SigningKey(bytes(32)), bytes(32), b"o" * 16
 OFF = {"address": None, "unconfirmed": None, "problem": None}

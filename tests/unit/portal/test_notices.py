@@ -1,4 +1,4 @@
-"""The parts of notices that need no node. tests/browser/test_notices.py has them all together."""
+"""The parts of notices that need no node. tests/processes/browser/test_notices.py has them all together."""
 
 import sqlite3
 from contextlib import closing

@@ -43,9 +43,9 @@ from p2pledger.records.wire.privacy_wire import (
 )
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
-from tests.unit.audit.test_accounting import line
 from tests.unit.gateway.place import Place
 from tests.unit.portal.test_staff_server import BASE, Consoles, consoles_in
+from tests.unit.records.audit.test_accounting import line
 
 
 @dataclass

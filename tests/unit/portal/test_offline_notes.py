@@ -21,7 +21,7 @@ from p2pledger.portal.staff import sessions
 from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.primitives.codec import encode
 from p2pledger.records.emergency import seal_summary
-from tests.postgres import PostgresServer
+from tests.support.postgres import PostgresServer
 from tests.unit.gateway.place import ReleaseClock, StoppableNode
 from tests.unit.portal.test_staff_server import BASE, consoles_in
 

@@ -20,8 +20,8 @@ from p2pledger.portal.notices.codes import ConfirmationCodes
 from p2pledger.portal.notices.old_addresses import open_addresses
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.wallet.keyring import Custodian
+from tests.support.custodian.database_processes import forked
 from tests.unit.portal.test_notices import CUSTODIAN, book_in
-from tests.unit.store.processes import forked
 
 PAT, SAM = b"p" * 16, b"s" * 16
 ENTRIES = {PAT: Addressee("pat@example.org", "it", 3, 0), SAM: Addressee("sam@example.org", "de", 7, 1_800_000_000.5)}

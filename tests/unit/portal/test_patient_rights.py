@@ -29,7 +29,7 @@ from p2pledger.records.wire.rights_wire import (
     RequestCorrection,
 )
 from p2pledger.wallet.keyring import PersonKeys
-from tests.unit.client.joint import shared_key
+from tests.support.client.joint import shared_key
 from tests.unit.portal.test_officers import Hospital, hospital_in
 
 pytestmark = pytest.mark.slow

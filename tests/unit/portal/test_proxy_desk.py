@@ -19,7 +19,7 @@ from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.records.wire.proxy_wire import CosignProxyChange
 from p2pledger.records.wire.service import vault_port
 from p2pledger.wallet.keyring import OrganisationWallet
-from tests.unit.execution.ledger import key
+from tests.support.ledger.ledger import key
 from tests.unit.portal.test_meeting_patients import call
 from tests.unit.portal.test_staff_server import consoles_in
 

@@ -9,8 +9,8 @@ import trio
 from p2pledger.portal.staff import devices, sessions
 from p2pledger.portal.staff.open_emergencies import Emergency
 from p2pledger.service.database.errors import LockBusy
+from tests.support.custodian.database_probes import raw_bytes, unreachable
 from tests.unit.portal.test_staff_server import consoles_in
-from tests.unit.store.probes import raw_bytes, unreachable
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("each_database")]
 

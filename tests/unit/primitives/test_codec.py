@@ -9,7 +9,7 @@ import pytest
 from p2pledger.engine.messages import PeerMessage, Status
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
-from tests.fuzz.records import LIMIT, every_kind, sample_of
+from tests.generated.fuzz.records import LIMIT, every_kind, sample_of
 
 
 def plain(value: Any) -> Any:

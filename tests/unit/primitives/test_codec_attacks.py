@@ -14,7 +14,7 @@ from p2pledger.primitives import codec
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, Height, View
-from tests.attack import Without
+from tests.support.attack import Without
 
 STATUS = Status(Epoch(0), View(3), True, Height(5))
 LIMIT = 1 << 20

@@ -16,10 +16,10 @@ from p2pledger.primitives import signatures
 from p2pledger.primitives.signatures import Check, cofactored, exact, signature_rule_of, verify
 from p2pledger.sim.checker.curve import holds_eightfold
 from p2pledger.sim.checker.encoding import holds
-from tests.vectors.edwards import add, encode
-from tests.vectors.generate_signatures import KEY, POINT, TORSION, digest, signed
+from tests.releases.vectors.edwards import add, encode
+from tests.releases.vectors.generate_signatures import KEY, POINT, TORSION, digest, signed
 
-CASES = json.loads((Path(__file__).parents[2] / "vectors" / "signatures.json").read_text())
+CASES = json.loads((Path(__file__).parents[2] / "releases" / "vectors" / "signatures.json").read_text())
 WAYS = ["libsodium", "our own", *(["native"] if signatures._native else [])]
 KEYS, POINTS = ([encode(add(point, small)) for small in TORSION] for point in (KEY, POINT))
 """With each part of small order that there is."""

@@ -19,7 +19,7 @@ from p2pledger.records.objects.bucket import BucketStore
 from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.vault import Vault
 from p2pledger.wallet.keyring import Patient
-from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
+from tests.unit.custodian.ingest.test_ingest import CUSTODIAN, ORIGIN, PATIENT
 
 ANN, BEA = bytes([1]) * 16, bytes([2]) * 16
 

@@ -11,8 +11,8 @@ from p2pledger.custodian.ingest.seal import prepare_bundle
 from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.records.attached_files import attached_files
 from p2pledger.records.vault import Vault
-from tests.consents import ANN, data, deny, labels, permit
-from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
+from tests.support.consents import ANN, data, deny, labels, permit
+from tests.unit.custodian.ingest.test_ingest import CUSTODIAN, ORIGIN, PATIENT
 from tests.unit.records.test_consent_reach import PID, Chart
 
 LETTER = data("instance", "DocumentReference/letter")

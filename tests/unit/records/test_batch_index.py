@@ -13,7 +13,7 @@ from p2pledger.records import batch_index
 from p2pledger.records.batch_rows import BY_OWNER, CHECKPOINT, INDEXED, BatchRows, Checkpoint
 from p2pledger.records.objects import arrivals
 from p2pledger.records.vault import Vault
-from tests.unit.custodian.test_ingest import CUSTODIAN
+from tests.unit.custodian.ingest.test_ingest import CUSTODIAN
 from tests.unit.records.indexing import ANN, BEA, Killed, Storage, chart
 
 LISTINGS, MANIFESTS = "store batches", "store get"

@@ -22,9 +22,9 @@ from p2pledger.records.consent_names import Names, names_of
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Custodian
 from p2pledger.wallet.keyring import Patient as RecordPatient
-from tests.consents import KINDS, document
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.world import BERG, PATIENT, PID, TAL, World
+from tests.support.consents import KINDS, document
+from tests.support.health.world import BERG, PATIENT, PID, TAL, World
+from tests.support.ledger.ledger import hash32, id16, key
 
 GROUP = Group(id16("privileged users"), True)
 PRACTITIONER, COLLEAGUE, RESEARCHER = key("practitioner"), key("colleague"), key("researcher")
@@ -183,7 +183,7 @@ def test_a_consent_is_decided_as_it_says(
 
 
 def test_the_table_is_about_every_kind() -> None:
-    """F-05: but for the one whose purpose nobody knows, which is refused (tests/unit/fhir/test_pcf.py)."""
+    """F-05: but for the one whose purpose nobody knows, which is refused (tests/unit/health/fhir/test_pcf.py)."""
     assert KINDS.keys() - {row[0] for row in TABLE} == {"own-purpose"}
 
 

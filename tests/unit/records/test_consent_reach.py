@@ -1,7 +1,7 @@
 """What a FHIR Consent names is what it reaches: for every type of R4, nothing more and nothing less (F-05).
 
-The chart has two records of each type, of which only one is by the doctor, of the visit, and of 2022. `tests/r4.py`
-says where a type has such an element, and so what the right answer is.
+The chart has two records of each type, of which only one is by the doctor, of the visit, and of 2022.
+`tests/support/r4.py` says where a type has such an element, and so what the right answer is.
 """
 
 import dataclasses
@@ -35,10 +35,10 @@ from p2pledger.records.objects.objects import MemoryStore
 from p2pledger.records.reader import ask_for
 from p2pledger.records.vault import Vault
 from p2pledger.wallet.keyring import Custodian, Patient, PersonKeys
-from tests.consents import ANN, consent, data, deny, labels, permit, purposes
-from tests.r4 import TYPES, resource
-from tests.unit.client import second_opinion
-from tests.unit.execution.ledger import hash32, id16, key
+from tests.support.client import second_opinion
+from tests.support.consents import ANN, consent, data, deny, labels, permit, purposes
+from tests.support.ledger.ledger import hash32, id16, key
+from tests.support.r4 import TYPES, resource
 
 PID, HOUSE = id16("ann"), id16("Berg")
 CUSTODIAN = Custodian.of_box_seed(HOUSE, hash32("box"))

@@ -17,10 +17,10 @@ from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, StoreError
 from p2pledger.records.emergency import read_capsule, seal_summary
 from p2pledger.wallet.keyring import Custodian, PersonKeys
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, client_of
-from tests.unit.execution.ledger import id16, key
-from tests.unit.health.world import DOCTOR, PATIENT, PID, TAL
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, client_of
+from tests.support.health.world import DOCTOR, PATIENT, PID, TAL
+from tests.support.ledger.ledger import id16, key
 
 pytestmark = pytest.mark.slow
 

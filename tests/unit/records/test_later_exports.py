@@ -15,9 +15,9 @@ from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ProofError
 from p2pledger.records import patient_export, standalone_verify
-from tests.unit.client.moving import MovingChain, known, lived
-from tests.unit.client.nodes import HonestNode, client_of
-from tests.unit.health.world import PATIENT, PID
+from tests.support.client.moving import MovingChain, known, lived
+from tests.support.client.nodes import HonestNode, client_of
+from tests.support.health.world import PATIENT, PID
 
 Lie = Callable[[list[EpochChangeProof]], Sequence[EpochChangeProof]]
 

@@ -13,9 +13,9 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected
 from p2pledger.records import lost_labels
 from p2pledger.records.lost_labels import Held, VersionComparison
-from tests.unit.client.nodes import HonestNode, client_of
-from tests.unit.custodian.test_reingest import HIV, House, batches, weight
-from tests.unit.health.world import BERG, PATIENT
+from tests.support.client.nodes import HonestNode, client_of
+from tests.support.health.world import BERG, PATIENT
+from tests.unit.custodian.ingest.test_reingest import HIV, House, batches, weight
 
 pytestmark = pytest.mark.slow
 

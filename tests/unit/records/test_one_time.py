@@ -29,13 +29,13 @@ from p2pledger.records.openings import PORTION_BYTES_MAX, portions, secret_of
 from p2pledger.records.reader import read_records
 from p2pledger.records.vault import Vault
 from p2pledger.wallet.keyring import Patient
-from tests.unit.client.chain import Chain
-from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, Holder, Ward
-from tests.unit.fhir.samples import bundle
-from tests.unit.health.ceremonies import keepers_of
-from tests.unit.health.one_time import announce
-from tests.unit.health.one_time import secret_of as deposit_secret_of
-from tests.unit.health.world import BERG, DOCTOR, PID
+from tests.support.client.chain import Chain
+from tests.support.client.readers import CUSTODIAN, PATIENT_BOX, Holder, Ward
+from tests.support.health.ceremonies import keepers_of
+from tests.support.health.one_time import announce
+from tests.support.health.one_time import secret_of as deposit_secret_of
+from tests.support.health.samples import bundle
+from tests.support.health.world import BERG, DOCTOR, PID
 from tests.unit.records.test_vault_service import House
 
 pytestmark = pytest.mark.slow

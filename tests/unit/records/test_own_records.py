@@ -13,10 +13,10 @@ from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.own_records import OwnRecords, own_parts
 from p2pledger.records.vault import Vault
 from p2pledger.records.wire.patient_wire import FetchOwn, OwnReply, PieceMark
-from tests.unit.client.readers import CUSTODIAN, Ward
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.guarded import AUNT, BROTHER, Guarded
-from tests.unit.health.world import BERG, DAY_MS, DOCTOR, PATIENT, PID, TAL, World
+from tests.support.client.readers import CUSTODIAN, Ward
+from tests.support.health.guarded import AUNT, BROTHER, Guarded
+from tests.support.health.world import BERG, DAY_MS, DOCTOR, PATIENT, PID, TAL, World
+from tests.support.ledger.ledger import hash32, id16, key
 
 pytestmark = pytest.mark.slow
 

@@ -17,9 +17,9 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records import lost_labels, standalone_verify
 from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.patient_export import hand_over, own_batches, write_export
-from tests.unit.client.nodes import HonestNode, client_of
-from tests.unit.client.readers import PATIENT_BOX, Ward
-from tests.unit.health.world import PATIENT, PID
+from tests.support.client.nodes import HonestNode, client_of
+from tests.support.client.readers import PATIENT_BOX, Ward
+from tests.support.health.world import PATIENT, PID
 
 pytestmark = pytest.mark.slow
 

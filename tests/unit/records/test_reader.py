@@ -26,11 +26,11 @@ from p2pledger.records.reader import OwnVault, RecordMismatch, ValidatorFailure,
 from p2pledger.records.tickets import Tickets
 from p2pledger.wallet.consents import decision_of
 from p2pledger.wallet.keyring import PersonKeys
-from tests.attack import Check, Without
-from tests.unit.client.readers import PATIENT_BOX, PHYSICIAN, Holder, Ward
-from tests.unit.execution.ledger import id16
-from tests.unit.health.ceremonies import hold
-from tests.unit.health.world import DAY_MS, EMERGENCY, PATIENT, PID, TAL
+from tests.support.attack import Check, Without
+from tests.support.client.readers import PATIENT_BOX, PHYSICIAN, Holder, Ward
+from tests.support.health.ceremonies import hold
+from tests.support.health.world import DAY_MS, EMERGENCY, PATIENT, PID, TAL
+from tests.support.ledger.ledger import id16
 
 pytestmark = pytest.mark.slow
 

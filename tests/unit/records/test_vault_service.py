@@ -30,11 +30,11 @@ from p2pledger.records.vault_service import RecordService, VaultSource, hand_out
 from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.records.wire.service import Caller, Handler, vault_port
 from p2pledger.records.wire.wire import Answer, FetchRecords, Question
-from tests.attack import Without
-from tests.unit.client.readers import CUSTODIAN, Ward
-from tests.unit.execution.ledger import id16, key
-from tests.unit.health.world import BERG as BERG_ACCOUNT
-from tests.unit.health.world import DOCTOR, NURSE, PATIENT, PID
+from tests.support.attack import Without
+from tests.support.client.readers import CUSTODIAN, Ward
+from tests.support.health.world import BERG as BERG_ACCOUNT
+from tests.support.health.world import DOCTOR, NURSE, PATIENT, PID
+from tests.support.ledger.ledger import id16, key
 
 pytestmark = pytest.mark.slow
 

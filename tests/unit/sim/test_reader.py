@@ -18,7 +18,7 @@ from p2pledger.sim.checker.reader import COMMIT, PREPARE, Reader, Statement
 from p2pledger.state import tree
 from p2pledger.state.tree_shape import SHAPE_KEY
 
-VECTORS = Path(__file__).parents[2] / "vectors"
+VECTORS = Path(__file__).parents[2] / "releases" / "vectors"
 AGREEMENT: dict[str, Any] = json.loads((VECTORS / "agreement.json").read_text())
 NETWORK: dict[str, Any] = json.loads((VECTORS / "network.json").read_text())
 FOUNDING = read_founding(bytes.fromhex(AGREEMENT["genesis"]["bytes"]))

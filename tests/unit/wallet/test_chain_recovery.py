@@ -10,11 +10,11 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError
 from p2pledger.primitives.ids import AccountKey, ChainId
 from p2pledger.wallet.chain_recovery import check_known, check_offer, remember, require_consent
-from tests.unit.chain.lost import LostChain, signed
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, client_of
-from tests.unit.execution.ledger import founding_of, id16, key
-from tests.unit.health.world import PATIENT
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, client_of
+from tests.support.health.world import PATIENT
+from tests.support.ledger.ledger import founding_of, id16, key
+from tests.support.ledger.lost import LostChain, signed
 
 LOST = LostChain()
 GENESIS = LOST.genesis(LOST.continuation([LOST.closing("North"), LOST.closing("East")]))

@@ -20,9 +20,9 @@ from p2pledger.health.policies.conditions import Condition
 from p2pledger.wallet.consent_changes import applied
 from p2pledger.wallet.consent_effects import Audience, Situation, effect_for, overview, preview, to_sign_again
 from p2pledger.wallet.consent_entries import ConsentDocument, conversion_of, entries_of, older_entries_of
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.test_restrictions import HIM, HOSPITAL, OTHER_VISIT, PSY, VISIT, Ward, restriction
-from tests.unit.health.world import ALLERGY, DOCTOR, FOREVER_MS, NURSE, PID, opening
+from tests.support.health.world import ALLERGY, DOCTOR, FOREVER_MS, NURSE, PID, opening
+from tests.support.ledger.ledger import hash32, id16
+from tests.unit.health.consent.test_restrictions import HIM, HOSPITAL, OTHER_VISIT, PSY, VISIT, Ward, restriction
 
 PHYSICIAN = Reader(id16("doctor"), id16("Tal"), ("physician",), (), may_break_glass=False)
 CLINICIANS = ("physician", "nurse", "pharmacist", "paramedic", "therapist")

@@ -11,8 +11,8 @@ from p2pledger.primitives.ids import Height
 from p2pledger.records.consent_documents import ConsentingPatient, grant_of_document
 from p2pledger.records.consent_names import Names
 from p2pledger.wallet.consent_replacement import contradicted, overruled, versions_of, wider
-from tests.consents import ANN, DOCTOR, actors, consent, data, deny, labels, permit, purposes
-from tests.unit.execution.ledger import hash32, id16
+from tests.support.consents import ANN, DOCTOR, actors, consent, data, deny, labels, permit, purposes
+from tests.support.ledger.ledger import hash32, id16
 
 HANDLES = [
     "record/Observation/a",

@@ -31,9 +31,9 @@ from p2pledger.wallet.consents import (
     revoke_consent,
 )
 from p2pledger.wallet.keyring import Custodian, Wallet
-from tests.unit.execution.ledger import HOUR_MS, hash32, id16
-from tests.unit.fhir.samples import bundle
-from tests.unit.health.world import BERG, DAY_MS, FOREVER_MS, TAL, World
+from tests.support.health.samples import bundle
+from tests.support.health.world import BERG, DAY_MS, FOREVER_MS, TAL, World
+from tests.support.ledger.ledger import HOUR_MS, hash32, id16
 
 PATIENT = Wallet(hash32("a patient's wallet")).at(id16("Berg"))
 DOCTOR = Wallet(hash32("a doctor's wallet")).at(id16("Tal"))

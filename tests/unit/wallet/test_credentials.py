@@ -24,10 +24,10 @@ from p2pledger.primitives.ids import ChainId, Millis
 from p2pledger.wallet import credentials
 from p2pledger.wallet.credentials import Signer, Statement, commitment, issue, present
 from p2pledger.wallet.did_documents import resolve
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, client_of
-from tests.unit.execution.ledger import HOUR_MS, hash32, id16, key
-from tests.unit.health.world import BERG, DOCTOR, PATIENT, SEE, TAL, account
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, client_of
+from tests.support.health.world import BERG, DOCTOR, PATIENT, SEE, TAL, account
+from tests.support.ledger.ledger import HOUR_MS, hash32, id16, key
 
 pytestmark = pytest.mark.slow
 

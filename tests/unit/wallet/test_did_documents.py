@@ -13,10 +13,10 @@ from p2pledger.health.wire.api import GetState, Reply, Request
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.wallet.did_documents import resolve
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
-from tests.unit.execution.ledger import hash32, id16, key
-from tests.unit.health.world import BERG, DOCTOR, PATIENT, PID, TAL, account
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.health.world import BERG, DOCTOR, PATIENT, PID, TAL, account
+from tests.support.ledger.ledger import hash32, id16, key
 
 
 @pytest.fixture

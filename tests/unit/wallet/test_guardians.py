@@ -20,9 +20,9 @@ from p2pledger.primitives.ids import ChainId
 from p2pledger.wallet import guardians, recoveries
 from p2pledger.wallet.guardians import Acceptance, GuardianApproval, GuardianCard, Invitation, RecoveryRequest
 from p2pledger.wallet.keyring import PersonKeys, Wallet, create_wallet
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.ceremonies import hold, keepers_of
-from tests.unit.health.world import BERG, DAY_MS, FOREVER_MS, TAL, World
+from tests.support.health.ceremonies import hold, keepers_of
+from tests.support.health.world import BERG, DAY_MS, FOREVER_MS, TAL, World
+from tests.support.ledger.ledger import hash32, id16
 
 pytestmark = pytest.mark.slow
 

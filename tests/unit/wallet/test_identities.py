@@ -13,10 +13,10 @@ from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
 from p2pledger.primitives.ids import Nonce
 from p2pledger.wallet.identities import known, recognised, rotate
 from p2pledger.wallet.keyring import Wallet, create_wallet, open_wallet
-from tests.unit.client.chain import Chain
-from tests.unit.client.nodes import HonestNode, MisbehavingNode, client_of
-from tests.unit.execution.ledger import hash32, id16
-from tests.unit.health.world import BERG, PATIENT, PID, SEE, TAL
+from tests.support.client.chain import Chain
+from tests.support.client.nodes import HonestNode, MisbehavingNode, client_of
+from tests.support.health.world import BERG, PATIENT, PID, SEE, TAL
+from tests.support.ledger.ledger import hash32, id16
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from p2pledger.home.files import create_private
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.wallet.keyfiles import create_key, read_key
 from p2pledger.wallet.keyring import OrganisationWallet, Wallet
-from tests.unit.execution.ledger import id16
+from tests.support.ledger.ledger import id16
 
 SECRET = bytes(range(32))
 

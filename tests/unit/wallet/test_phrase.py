@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.wallet.phrase import phrase_of, secret_of
 
-VECTORS = json.loads((Path(__file__).parents[2] / "vectors" / "bip39.json").read_text())["english"]
+VECTORS = json.loads((Path(__file__).parents[2] / "releases" / "vectors" / "bip39.json").read_text())["english"]
 
 
 @pytest.mark.parametrize(("entropy", "words"), VECTORS)

@@ -15,7 +15,7 @@ from p2pledger.wallet import passphrase
 from p2pledger.wallet.keyfiles import create_key
 from p2pledger.wallet.keyring import FORMER_MAX, Wallet, WalletFile, create_wallet, open_wallet
 from p2pledger.wallet.passphrase import seal, unseal
-from tests.unit.execution.ledger import hash32, id16
+from tests.support.ledger.ledger import hash32, id16
 
 BERG, TAL = id16("Berg"), id16("Tal")
 SECRET = hash32("a wallet")

@@ -1,6 +1,7 @@
 """The codes and words that the clinical rules recognise.
 
-`python -m tests.clinical.export_codes` copies `CODES` and `PATTERNS` to `web/src/clinical/codes.json` for the browser.
+`python -m tests.unit.health.fhir.clinical.export_codes` copies `CODES` and `PATTERNS` to `web/src/clinical/codes.json`
+for the browser.
 """
 
 from collections.abc import Mapping

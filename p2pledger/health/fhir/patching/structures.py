@@ -1,7 +1,7 @@
 """Look up the elements of FHIR R4's types: their order, their types, and whether they repeat.
 
 JSON says none of this, and XML says only the order. The table beside this module is generated from HL7's definitions
-(4.0.1, CC0-1.0) by `tests.structure_definitions`.
+(4.0.1, CC0-1.0) by `tests.support.fhir_tables.structure_definitions`.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,7 @@
 """Load the search parameters and top-level elements that FHIR R4 defines for the types that the gateway serves.
 
-The two tables beside this module are generated from HL7's definitions (4.0.1, CC0-1.0) by `tests.search_definitions`.
+The two tables beside this module are generated from HL7's definitions (4.0.1, CC0-1.0) by
+`tests.support.fhir_tables.search_definitions`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

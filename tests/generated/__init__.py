@@ -1,0 +1,1 @@
+"""Inputs and sequences that a generator or a model checker draws, judged by a model or a property."""

@@ -1,0 +1,1 @@
+"""What the project claims (requirements, threats, safeguards), and which test shows each claim."""

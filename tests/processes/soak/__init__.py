@@ -1,0 +1,1 @@
+"""The soak, which watches the memory of four nodes under load."""

@@ -1,0 +1,1 @@
+"""A custodian's vault service, its database and its inputs."""

@@ -1,0 +1,1 @@
+"""Scripts that generate the product's FHIR tables from HL7's and CDC's files, or compare them."""

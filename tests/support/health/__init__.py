@@ -1,0 +1,1 @@
+"""Hospitals, patients, consents, keys and sample records on a chain in memory."""

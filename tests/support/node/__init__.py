@@ -1,0 +1,1 @@
+"""A real node and its stores, in the test's own process."""

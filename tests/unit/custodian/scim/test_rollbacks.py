@@ -1,0 +1,113 @@
+"""No rollback of the database brings back a role, a user or a token, and none takes away a current one."""
+
+import json
+import shutil
+from pathlib import Path
+
+import httpx2
+import pytest
+from obstore.store import MemoryStore
+
+from p2pledger.custodian.scim.server import scim_app
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.staff.pushed import PushedStore, is_valid_token, issue_token
+from p2pledger.home.store_settings import Location
+from p2pledger.primitives.errors import StoreError
+from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.wallet.keyring import Custodian
+from tests.unit.custodian.scim.provider import BASE, DEACTIVATE, Provider, id_of
+
+CUSTODIAN = Custodian.of_box_seed(bytes(16), bytes(32))
+
+
+@pytest.fixture
+def bucket(monkeypatch):
+    made = BucketStore(MemoryStore(), "city", "bucket")
+    monkeypatch.setattr(BucketStore, "at", lambda *_: made)
+    return made
+
+
+def machine(folder, **where):
+    folder.mkdir(exist_ok=True)
+    location = Location(folder / "office.db", detects_restores=True, **where)
+    return Provider(Tables(location, CUSTODIAN), folder / "staff.csv")
+
+
+def withdraw_after(back_up, provider):
+    """Push some users, back up, and withdraw something from each. Return the backup, the old and the new token."""
+    moved, left, deleted, stays = (provider.user(name, "physician") for name in ("moved", "left", "deleted", "stays"))
+    group, old = provider.group("emergency", stays), issue_token(provider.tables)
+    assert provider.may("stays") == ("physician", "emergency")
+    backup = back_up()
+    provider.patch(moved, {"op": "replace", "path": "roles", "value": [{"value": "claims"}]})
+    provider.patch(left, DEACTIVATE)
+    provider.send("DELETE", deleted, expect=204)
+    provider.patch(group, {"op": "remove", "path": f'members[value eq "{id_of(stays)}"]'})
+    provider.user("new", "nurse")
+    return backup, old, issue_token(provider.tables)
+
+
+def assert_withdrawn(provider, old, new):
+    roles = [provider.may(name) for name in ("moved", "left", "deleted", "stays", "new")]
+    assert roles == [("claims", None), None, None, ("physician", None), ("nurse", None)]
+    assert (is_valid_token(provider.tables, old), is_valid_token(provider.tables, new)) == (False, True)
+
+
+def test_a_file_that_is_copied_back_gets_every_later_change_again(tmp_path):
+    file = tmp_path / "office.db"
+    backup, *tokens = withdraw_after(file.read_bytes, machine(tmp_path))
+    assert len([*(tmp_path / "redo-1").iterdir()]) == 7, "one entry for each user and group, and one for the tokens"
+    file.write_bytes(backup)
+    assert_withdrawn(restarted := machine(tmp_path), *tokens)
+    PushedStore().clear(restarted.tables)
+    file.write_bytes(backup)
+    assert not PushedStore().current(machine(tmp_path).tables).entries
+
+
+@pytest.mark.system
+def test_a_running_machine_learns_from_the_bucket_what_a_lost_one_has_confirmed(tmp_path, postgres, bucket):
+    server = postgres.new_store()
+    lost, other = (machine(tmp_path / name, server=server, bucket=("", "", "")) for name in "ab")
+    lost.staff_list.write_text("subject,role,until\nlisted,physician,\n")
+
+    def back_up():
+        assert other.may("listed") == other.may("moved") == ("physician", None)
+        dump = postgres.dump(server.schema)
+        lost.staff_list.write_text("subject,role,until\nlisted,claims,\n")
+        assert lost.may("listed") == ("claims", None)
+        return dump
+
+    dump, *tokens = withdraw_after(back_up, lost)
+    shutil.rmtree(tmp_path / "a")
+    postgres.restore(dump)
+    assert_withdrawn(other, *tokens)
+    assert other.may("listed") == ("claims", None)
+
+
+async def test_without_the_bucket_a_deactivation_holds_but_is_not_confirmed(tmp_path, bucket, monkeypatch):
+    provider = machine(tmp_path, bucket=("", "", ""))
+    user, _, token = provider.user("left", "nurse"), provider.user("stays", "nurse"), issue_token(provider.tables)
+    transport, headers = httpx2.ASGITransport(scim_app(provider.tables, BASE)), {"authorization": f"Bearer {token}"}
+
+    def fail():
+        raise StoreError("the bucket is down")
+
+    async with httpx2.AsyncClient(transport=transport, headers=headers) as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(bucket, "_as_store_error", fail)
+            assert [(await client.delete(BASE + user)).status_code for _ in range(2)] == [503, 503]
+            restarted = machine(tmp_path, bucket=("", "", ""))
+            assert (restarted.may("left"), restarted.may("stays")) == (None, ("nurse", None))
+        assert (await client.delete(BASE + user)).status_code == 404
+    assert {*bucket.note_names("redo-1")} == {one.name for one in (tmp_path / "redo-1").iterdir()}
+
+
+def test_recorded_entries_of_format_1_are_repeated_and_a_damaged_one_is_reported(tmp_path):
+    (tmp_path / "redo-1").mkdir()
+    for name, data in json.loads(Path(__file__).with_name("redo-format-1.json").read_text()).items():
+        (tmp_path / "redo-1" / name).write_bytes(bytes.fromhex(data))
+    (tmp_path / "redo-1" / f"{'0' * 32}-1").write_bytes(b"damaged")
+    provider = machine(tmp_path)
+    assert provider.may("recorded") == ("nurse", None)
+    with pytest.raises(StoreError, match=f"{'0' * 32}-1"):
+        provider.tables.redo_log.recover_fully()

@@ -1,0 +1,220 @@
+"""The table in docs/consents.md of what is hidden with a visit or a record, on a FHIR server and in a vault."""
+
+import json
+from contextlib import AbstractContextManager
+from functools import partial
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import httpx2
+import pytest
+
+from p2pledger.custodian.reads.access_preview import AccessPreview
+from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.notices import IN_DOUBT
+from p2pledger.health.consent.restrictions import ChartPart, Restrict
+from p2pledger.health.fhir.editing import edited
+from p2pledger.primitives.errors import Code
+from p2pledger.records.consent_names import names_of
+from tests.support.client.readers import CUSTODIAN
+from tests.support.consents import data, deny, permit
+from tests.support.health.world import DAY_MS, PATIENT, PID
+from tests.unit.gateway.disclosure.test_upstream_consents import grant, to
+from tests.unit.gateway.place import Place, about_ann, observation
+from tests.unit.gateway.vaults import ANN, VaultPlace, vault_place
+
+pytestmark = pytest.mark.slow
+
+
+def record(name: str, **more: Any) -> dict[str, Any]:
+    kind, identifier = name.split("/")
+    return {"resourceType": kind, "id": identifier, **about_ann(kind), **more}
+
+
+def number(value: str) -> dict[str, str]:
+    return {"system": "urn:visit", "value": value}
+
+
+def diagnoses(*names: str) -> list[dict[str, Any]]:
+    return [{"condition": to(f"Condition/{one}")} for one in names]
+
+
+def replaces(name: str) -> list[dict[str, Any]]:
+    return [{"code": "replaces", "target": to(f"DocumentReference/{name}")}]
+
+
+def shown(answer: httpx2.Response) -> set[str]:
+    assert answer.status_code == 200, answer.text
+    return {one["resource"]["id"] for one in answer.json().get("entry", ()) if one["search"]["mode"] == "match"}
+
+
+def with_first_version(resource: dict[str, Any]) -> AbstractContextManager[object]:
+    """Serve this as version 1, because the test's FHIR server keeps no earlier versions."""
+    read = Upstream.read
+
+    async def versioned(upstream: Upstream, *path: str) -> object:
+        return edited(resource) if path[2:] == ("_history", "1") else await read(upstream, *path)
+
+    return patch.object(Upstream, "read", versioned)
+
+
+OLD, TODAY = to("Encounter/old"), to("Encounter/today")
+VISITS = [
+    record(
+        "Encounter/old",
+        identifier=[number("19")],
+        diagnosis=diagnoses("melanoma", "asthma", "diabetes"),
+        appointment=[to("Appointment/booking")],
+        basedOn=[to("ServiceRequest/referral")],
+    ),
+    record("Encounter/today", identifier=[number("24")], diagnosis=diagnoses("asthma")),
+]
+OF_THE_REPORT = [
+    record("DiagnosticReport/report", encounter=OLD, result=[to("Observation/panel")], specimen=[to("Specimen/blood")]),
+    record("Observation/panel", hasMember=[to("Observation/histology")]),
+    record("Observation/histology", specimen=to("Specimen/skin")),
+    record("Specimen/skin", request=[to("ServiceRequest/excision")]),
+    record("ServiceRequest/excision", specimen=[to("Specimen/skin")]),
+]
+OF_THE_LETTER = [
+    record("DocumentReference/draft"),
+    record("DocumentReference/letter", context={"encounter": [OLD]}, relatesTo=replaces("draft")),
+    record("DocumentReference/correction", relatesTo=replaces("letter")),
+    record("List/set", code={"coding": [{"code": "submissionset"}]}, entry=[{"item": to("DocumentReference/letter")}]),
+]
+OF_THE_VISIT = [
+    *OF_THE_REPORT,
+    *OF_THE_LETTER,
+    *map(record, ("Condition/melanoma", "Appointment/booking", "ServiceRequest/referral")),
+    record("Encounter/ward", partOf={"identifier": number("19")}),
+    record("Observation/numbered", encounter={"identifier": number("19")}),
+    record("AllergyIntolerance/latex", encounter=to("Encounter/ward")),
+    record("ServiceRequest/stain", encounter=OLD),
+    record("DiagnosticReport/later", basedOn=[to("ServiceRequest/stain")]),
+    record("Claim/both", item=[{"encounter": [TODAY, OLD]}]),
+]
+OTHERS = [
+    record("Condition/asthma"),
+    record("Condition/diabetes", category=[{"coding": [{"code": "problem-list-item"}]}]),
+    record("Specimen/blood"),
+    record("Observation/potassium", encounter={"identifier": number("24")}, specimen=to("Specimen/blood")),
+    record("Observation/follow-up", encounter=TODAY, basedOn=[to("ServiceRequest/stain")]),
+]
+CHART = [*VISITS, *OF_THE_VISIT, *OTHERS]
+each_exclusion = pytest.mark.parametrize(
+    ("excluded", "hidden"),
+    [
+        ("Encounter/old", [VISITS[0], *OF_THE_VISIT]),
+        ("DiagnosticReport/report", OF_THE_REPORT),
+        ("DocumentReference/letter", OF_THE_LETTER),
+    ],
+)
+
+
+def restrict(place: VaultPlace, excluded: str, kind: str = "") -> None:
+    handles = names_of(CUSTODIAN, PID, [*place.hospital.ward.vault.chart(PID)]).handles
+    kind = kind or {"Encounter": "encounter", "Practitioner": "author"}.get(excluded.partition("/")[0], "record")
+    unclear = {"encounter": ["Encounter/?"], "author": ["?"]}.get(kind, [])
+    named: dict[str, Any] = {f"{kind}s": tuple(handles[f"{kind}/{one}"] for one in (excluded, *unclear))}
+    restrict_part(place, ChartPart(**named))
+
+
+def restrict_part(place: VaultPlace, part: ChartPart) -> None:
+    ward = place.hospital.ward
+    now_ms = ward.chain.now_ms
+    assert (
+        ward.chain.submit(PATIENT, Restrict(b"r" * 16, PID, "patient", now_ms, now_ms + DAY_MS, parts=(part,)))
+        == Code.OK
+    )
+    ward.chain.tick()
+
+
+@each_exclusion
+async def test_on_a_fhir_server(place: Place, excluded: str, hidden: list[dict[str, Any]]) -> None:
+    """A read by id has no other record at hand, and comes to the same result as a search."""
+    place.patient("ann", *CHART)
+    await grant(place, permit(deny(**data("related" if excluded.startswith("Encounter/") else "instance", excluded))))
+    answer = await place.get("Patient/ann/$everything")
+    assert shown(answer) - {"ann"} == {one["id"] for one in CHART if one not in hidden}
+    assert IN_DOUBT not in answer.text
+    for one in CHART:
+        read = await place.get(f"{one['resourceType']}/{one['id']}")
+        assert read.status_code == (404 if one in hidden else 200), one["id"]
+
+
+@each_exclusion
+async def test_in_a_vault(tmp_path: Path, excluded: str, hidden: list[dict[str, Any]]) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(*VISITS)
+        await place.take(*OF_THE_VISIT, *OTHERS)
+        restrict(place, excluded)
+        answer = await place.ask("GET", "Patient/ann/$everything")
+        assert shown(answer) == {one["id"] for one in CHART if one not in hidden}
+        assert IN_DOUBT not in answer.text
+
+
+@each_exclusion
+async def test_a_replica_that_cannot_read_links_hides_no_less(
+    tmp_path: Path, excluded: str, hidden: list[dict[str, Any]]
+) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(*CHART, record("AllergyIntolerance/nuts"))
+        restrict(place, excluded)
+        with patch.object(ChartWholes, "_read", return_value=None):
+            found = shown(await place.ask("GET", "Patient/ann/$everything"))
+        assert found.isdisjoint(one["id"] for one in hidden) and {"today", "nuts"} <= found
+        assert ("potassium" in found) == (excluded != "DiagnosticReport/report")  # The report could list it.
+
+
+async def test_in_a_vault_whose_bundle_had_temporary_references(tmp_path: Path) -> None:
+    entries = [{"fullUrl": f"{one['resourceType']}/{one['id']}", "resource": one} for one in CHART]
+    text = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries})
+    for serial, one in enumerate(entries):
+        text = text.replace(f'"{one["fullUrl"]}"', f'"urn:uuid:{serial}"')
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.custodian.take_in(text.encode(), [ANN])
+        restrict(place, "Encounter/old")
+        assert shown(await place.ask("GET", "Patient/ann/$everything")) == {"today", *(one["id"] for one in OTHERS)}
+
+
+@pytest.mark.smoke
+async def test_an_earlier_version_is_hidden_with_the_visit_that_a_later_one_names(place: Place) -> None:
+    place.patient("ann", *VISITS, observation("result", meta={"versionId": "1"}))
+    await grant(place, permit(deny(**data("related", "Encounter/old"))))
+    assert (await place.get("Observation/result/_history/1")).status_code == 200
+    place.behind.put(record("Observation/result", encounter=OLD, meta={"versionId": "2"}))
+    for path in ("_history/1", "_history"):
+        with with_first_version(record("Observation/result", meta={"versionId": "1"})):
+            assert (await place.get(f"Observation/result/{path}")).status_code == 404
+
+
+@pytest.mark.parametrize(
+    ("excluded", "unclear"),
+    [
+        (("related", "Encounter/old"), {"encounter": {"display": "Ward 7"}}),
+        (("related", "Encounter/old"), {"encounter": {"identifier": number("none")}}),
+        (("authoredby", "Practitioner/klein"), {"performer": [{"display": "Ward nurse"}]}),
+    ],
+)
+async def test_what_is_withheld_in_doubt_is_said_to_be_missing(place: Place, excluded: Any, unclear: Any) -> None:
+    place.patient("ann", *VISITS, observation("clear"), observation("unclear", **unclear))
+    place.behind.put({"resourceType": "Practitioner", "id": "klein"})
+    await grant(place, permit(deny(**data(*excluded))))
+    for search in ("Observation?patient=ann", "Observation?code=8867-4"):
+        answer = await place.get(search)
+        assert shown(answer) == {"clear"} and IN_DOUBT in answer.text
+    assert IN_DOUBT not in (await place.get("Encounter?patient=ann")).text
+
+
+async def test_a_vault_says_so_too_and_refuses_a_part_that_it_has_not_listed(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(*VISITS, *OF_THE_REPORT, record("Flag/unclear", encounter={"display": "Ward 7"}))
+        lists = partial(place.ask, "GET", "Observation?patient=ann")
+        restrict(place, "Encounter/old")
+        assert IN_DOUBT in (await place.ask("GET", "Flag?patient=ann")).text
+        assert IN_DOUBT not in (await lists()).text
+        with patch.object(AccessPreview, "_with_related", lambda _, chart: chart):  # As a reader with an index file.
+            await place.take(record("Flag/new"))
+            assert (await lists()).status_code == 403

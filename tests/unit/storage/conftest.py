@@ -1,3 +1,0 @@
-from tests.unit.storage.both_buffers import each_buffer
-
-__all__ = ["each_buffer"]
