@@ -40,47 +40,20 @@ from p2pledger.home.address_book import read_address_book
 from p2pledger.home.address_space import address_space
 from p2pledger.home.config import Address, Config, SignerSection, load_config
 from p2pledger.home.files import (
-    TEXT_BYTES_MAX,
     make_folder,
     read_bounded,
     read_private,
     read_text,
-    replace_file,
     write_new,
 )
 from p2pledger.home.founding_files import card_from_json
 from p2pledger.home.hsm import token_key
-from p2pledger.home.layout import KEY_NAMES, NODE_KEY_NAMES, ORGANISATION_KEY_NAMES, Layout
+from p2pledger.home.layout import ORGANISATION_KEY_NAMES, Layout
 from p2pledger.network.certificates import CERTIFICATE_BYTES_MAX, check_certificate
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import BoxKey, Ed25519Signer, SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import NodeId, Signature, ValidatorId
-
-__all__ = [
-    "KEY_NAMES",
-    "NODE_KEY_NAMES",
-    "ORGANISATION_KEY_NAMES",
-    "TEXT_BYTES_MAX",
-    "Home",
-    "Layout",
-    "MemberKeys",
-    "NodeKeys",
-    "OrganisationKeys",
-    "RemoteConsensusKey",
-    "check_founding",
-    "existing_home",
-    "home_path",
-    "load_founding",
-    "load_node_keys",
-    "load_organisation_keys",
-    "load_seed",
-    "read_bounded",
-    "read_text",
-    "replace_file",
-    "write_keys",
-    "write_new",
-]
 
 
 @dataclass(frozen=True, slots=True)
