@@ -16,21 +16,17 @@ _DAEMONS = (
     "engine",
     "network",
     "health",
-    "signer",
-    "vault",
-    "records",
-    "custodian",
-    "judge",
-    "gateway",
-    "http",
-    "portal",
-    "medicines",
-    "scim",
+    "home",
+    "client",
     "service",
+    "records",
+    "sdk/server",
+    "custodian",
+    "gateway",
+    "portal",
+    "applications",
     "hospital",
     "cli/services",
-    "store",
-    "api",
 )
 _METHODS = ("debug", "info", "warning", "error", "critical")
 
@@ -40,7 +36,7 @@ def page() -> list[str]:
     # The log file itself writes `log_lines_lost`, without going through a logger.
     levels = defaultdict(set, log_lines_lost={"warning"})
     fields = defaultdict(set, log_lines_lost={"lines"})
-    for _, call in source.calls(*_DAEMONS, "client", "vitals"):
+    for _, call in source.calls(*_DAEMONS):
         for name, level, keys in _events(call):
             levels[name].add(level)
             fields[name].update(keys)

@@ -40,7 +40,7 @@ def page() -> list[str]:
         table(_HEADINGS, _declared_rows("gateway")),
         "## HTTP API",
         "The ops port is `--ops-listen`.",
-        table(_HEADINGS, _declared_rows("api")),
+        table(_HEADINGS, _declared_rows("sdk/server")),
     ]
 
 

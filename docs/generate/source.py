@@ -39,6 +39,7 @@ def fields(kind: type) -> dict[str, tuple[str, str]]:
 def calls(*folders: str) -> Iterator[tuple[Path, ast.Call]]:
     """Yield every call in these folders of the package, with the path of its file within the package."""
     for folder in folders:
+        assert (PACKAGE / folder / "__init__.py").exists(), f"there is no package {folder}"
         for path in sorted((PACKAGE / folder).rglob("*.py")):
             yield from (
                 (path.relative_to(PACKAGE), node) for node in ast.walk(parse(path)) if isinstance(node, ast.Call)

@@ -17,6 +17,7 @@ from tests.defects.systematic.operators import changes, short
 ROOT = Path(__file__).resolve().parents[3]
 PACKAGE = ROOT / "p2pledger"
 FOLDERS = ("consensus", "health")
+LEFT_OUT = ("health.fhir.", "health.i18n.", "health.protocol_versions.", "health.threshold.", "health.wire.")
 
 Step = tuple[str, int | None]
 """Which field of a node, and which item of it."""
@@ -66,7 +67,7 @@ def modules() -> list[str]:
     """The modules that have mutants, by name."""
     paths = (path for folder in FOLDERS for path in sorted((PACKAGE / folder).rglob("*.py")))
     found = (".".join(path.relative_to(PACKAGE).with_suffix("").parts) for path in paths)
-    return [module for module in found if mutants_of(module)]
+    return [module for module in found if not module.startswith(LEFT_OUT) and mutants_of(module)]
 
 
 def mutants_of(module: str) -> list[Mutant]:

@@ -29,7 +29,6 @@ from tests.defects.systematic.screening import screen
 
 TESTS = (
     "tests/unit/consensus",
-    "tests/unit/consensus/scenarios",
     "tests/unit/health",
     "tests/unit/records/audit",
     "tests/unit/client",
@@ -42,11 +41,14 @@ TESTS = (
     "tests/releases/vectors",
 )
 LEFT_OUT = (
+    "tests/unit/health/fhir/",
+    "tests/unit/health/i18n/",
+    "tests/unit/health/threshold/",
     "tests/releases/protocol_versions/test_adoption.py",
     "tests/unit/consensus/scenarios/test_privacy.py",
     "tests/unit/consensus/scenarios/test_recovery.py::test_a_node_that_was_away_catches_up_and_votes_again",
 )
-"""Whole nodes for a long time: they would cost every survivor seconds."""
+"""Tests of code that is not mutated, and whole nodes for a long time: they would cost every survivor seconds."""
 CPU_S = 10
 """Each mutant may take so long, and five times what its tests took without it."""
 KILLER_BYTES_MAX = 4_096

@@ -33,7 +33,7 @@ PATIENCE_S = 120
 """How long anything may take. It is far above what a busy machine needs, so only a fault reaches it."""
 PHASE_MS = 6_000
 _LIBC, _PR_SET_PDEATHSIG = ctypes.CDLL(None), 1
-_NOT_NEEDED = ("p2pledger.__main__", "p2pledger.demo.chaos", "p2pledger.demo", "p2pledger.sim")
+_NOT_NEEDED = ("p2pledger.__main__", "p2pledger.demo", "p2pledger.sim")
 
 
 class Failure(Exception):

@@ -23,6 +23,7 @@ _PRELOADED = [
     ".".join(path.relative_to(_PACKAGE.parent).with_suffix("").parts).removesuffix(".__init__")
     for folder in ("cli", "client", "custodian", "records", "wallet")
     for path in sorted((_PACKAGE / folder).rglob("*.py"))
+    if path.parent.name not in ("scim", "terminology")  # Their libraries are slow to import, and rarely needed.
 ]
 _CONTEXT = multiprocessing.get_context("forkserver")
 _CONTEXT.set_forkserver_preload([__name__, *_PRELOADED])

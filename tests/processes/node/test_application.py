@@ -19,10 +19,7 @@ from tests.processes.node.health import until
 
 pytestmark = pytest.mark.process
 ROOT = Path(__file__).parents[3]
-HEALTH_LAYER = (
-    "adt|audit|custodian|fhir|gateway|health|health_wire|i18n|medicines|portal|records|rules|threshold|trials|vault"
-    "|vitals|wallet"
-)
+HEALTH_LAYER = "applications|custodian|gateway|health|hospital|portal|records|wallet"
 SPY = """
 import atexit, pathlib, sys
 from examples.application.counters import Moves

@@ -173,10 +173,7 @@ def readers_of_proofs():
     root = Path(fresh.__file__).parents[1]
     for path in root.rglob("*.py"):
         where, source = path.relative_to(root).as_posix(), path.read_text()
-        if (
-            where.startswith(("sim/", "demo/", "chaos/", "gateway/", "portal/", "client/fresh"))
-            or "ledger" not in source
-        ):
+        if where.startswith(("sim/", "demo/", "gateway/", "portal/", "client/fresh")) or "ledger" not in source:
             continue
         for function in ast.walk(ast.parse(source)) if any(f"ledger.{name}(" in source for name in READS) else ():
             if isinstance(function, ast.AsyncFunctionDef):

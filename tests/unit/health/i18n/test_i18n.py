@@ -43,7 +43,7 @@ def test_every_sentence_that_the_python_code_names_exists() -> None:
     known = {name for path in sentences("en") for name in (path, path.rpartition(".")[0])}
     areas = "|".join(area.name for area in AREAS)
     named = re.compile(rf"""say\(\s*["']((?:{areas})\.[\w.-]+)["']""")
-    sources = (file.read_text(encoding="utf-8") for file in Path(i18n.__file__).parents[1].rglob("*.py"))
+    sources = (file.read_text(encoding="utf-8") for file in Path(i18n.__file__).parents[2].rglob("*.py"))
     used = {name for source in sources for name in named.findall(source)}
     assert len(used) > 20 and used - known == set()
 
