@@ -6,12 +6,16 @@ import time
 from collections.abc import Sequence
 from importlib import import_module
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import trio
 
 from p2pledger.primitives.ids import Bytes16, Millis
-from p2pledger.records.wire.details_wire import AccessDetail, Requestor
+
+if TYPE_CHECKING or __name__ != "__main__":
+    from p2pledger.records.wire.details_wire import AccessDetail, Requestor
+else:  # The path in release 0.3.0.
+    from p2pledger.vault.details_wire import AccessDetail, Requestor
 
 READS_PER_LEASE, RECORDS_PER_READ, LEASES_PER_DELIVERY = 20, 20, 16
 _REQUESTOR = Requestor(Bytes16(bytes(16)), None, "https://login.example.org", "dr-weber", "chart-viewer", "192.0.2.1")

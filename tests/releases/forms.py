@@ -13,10 +13,16 @@ from typing import Any, get_args
 from msgspec import inspect
 from msgspec.structs import asdict
 
-from p2pledger.health.wire.api import Reply
 from p2pledger.primitives.codec import Record
 
+if __name__ == "__main__":  # Every release since 0.4.0 has this path.
+    from p2pledger.health_wire.api import Reply
+else:
+    from p2pledger.health.wire.api import Reply
+
 _PACKAGES = ("p2pledger.chain", "p2pledger.execution", "p2pledger.health")
+_LEFT_OUT = ("p2pledger.health.fhir.", "p2pledger.health.threshold.", "p2pledger.health.wire.")
+"""Their records count only as replies, or as parts of other records."""
 
 
 def forms() -> set[str]:
@@ -26,7 +32,12 @@ def forms() -> set[str]:
 
 def _records() -> list[type[Record]]:
     names = [one.name for name in _PACKAGES for one in pkgutil.walk_packages(import_module(name).__path__, f"{name}.")]
-    defined = [(name, value) for name in names for value in vars(import_module(name)).values()]
+    defined = [
+        (name, value)
+        for name in names
+        if not name.startswith(_LEFT_OUT)
+        for value in vars(import_module(name)).values()
+    ]
     return [
         value
         for module, value in defined
