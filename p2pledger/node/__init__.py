@@ -1,1 +1,1 @@
-"""The node daemon: its home directory, settings, client port, monitoring, and the tasks that drive the engine."""
+"""The node daemon: its stores, client port, monitoring, and the tasks that drive the engine."""

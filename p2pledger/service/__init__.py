@@ -1,1 +1,1 @@
-"""What every service needs besides its own work: the runner, periodic jobs, and certificates that can be renewed."""
+"""What every service needs besides its own work: the runner, logs, periodic jobs, HTTP and the database."""

@@ -1,1 +1,1 @@
-"""Check the new files of every language but Python with that language's usual tools (docs/testing.md)."""
+"""Check the repository itself: the manual, names and pins, and new files in other languages (docs/testing.md)."""

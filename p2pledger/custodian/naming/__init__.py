@@ -1,1 +1,1 @@
-"""Who is who at one organisation: the patient directory, staff accounts, and the recorded ways of naming both."""
+"""Record which settings name a hospital's patients and staff, and refuse or carry out a change of them."""

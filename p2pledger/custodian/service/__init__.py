@@ -1,1 +1,1 @@
-"""The custodian service, which acts for an organisation's gateways: it previews access, ingests and enrols staff."""
+"""The custodian service's database, and the dispatcher that authorises requests and routes them to each topic."""

@@ -1,4 +1,4 @@
-"""A node's home directory: its layout, keys, stores, disk usage and backup."""
+"""The node's part of a home (`p2pledger.home`): opening its stores, disk usage and backup."""
 
 from p2pledger.moved import names_of
 

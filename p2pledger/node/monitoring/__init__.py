@@ -1,1 +1,1 @@
-"""What a node reports about itself: logs, metrics, health checks and usage."""
+"""What a node reports about itself: metrics, health checks and usage."""

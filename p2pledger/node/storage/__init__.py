@@ -1,1 +1,1 @@
-"""A node's durable storage: the LMDB ledger and state stores, their in-memory equivalents, and private files."""
+"""A node's durable storage: the LMDB ledger and state stores, their in-memory equivalents, and key shares."""

@@ -1,1 +1,1 @@
-"""Storage for encrypted records: object stores, the vault service's protocol, and replication between organisations."""
+"""The vault service's protocol: its messages, its port, and connections to it."""
