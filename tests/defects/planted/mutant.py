@@ -37,7 +37,7 @@ SIMULATORS = {
     "blocks": "tests.generated.ledger_parts.blocks",  # what may stand in a block, a batch, a synced range, the pool
     "relays": "tests.generated.ledger_parts.relays",  # words that others carry, across restarts
     "stores": "tests.generated.ledger_parts.stores",  # journal, bodies, sign floor
-    "solo": "tests.generated.ledger_parts.solo",  # one replica among voices that say whatever at most f liars can bring about
+    "solo": "tests.generated.ledger_parts.solo",  # one replica among voices that say what at most f liars can cause
     "duties": "tests.generated.ledger_parts.duties",  # junk and its penalty, evidence and its turns
     "releases": "tests.generated.ledger_parts.releases",  # when a share may leave, what is told
     "lives": "tests.generated.ledger_parts.lives",  # engines whose machines have mishaps

@@ -23,7 +23,7 @@ again from its source, then switch off nothing. cosmic-ray starts the tests anew
 collects once, and forks for each mutant.
 
     python -m tests.defects.systematic.run consensus.tally           # one module
-    python -m tests.defects.systematic.run --quick 0.5               # a first list, with some that slower tests would kill
+    python -m tests.defects.systematic.run --quick 0.5               # a first list, with some that slower tests kill
     python -m tests.defects.systematic.run --list                    # the names of all mutants
 
 The consent evaluator, judged by its independent reference alone:

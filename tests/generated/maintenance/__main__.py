@@ -1,7 +1,7 @@
 """Run sequences of maintenance procedures. A failed sequence does not end the run, but makes its exit status 1.
 
 python -m tests.generated.maintenance                                       the long run
-python -m tests.generated.maintenance --seeds 0-9 --journal build/orders    skip the seeds that have passed there, and add the others
+python -m tests.generated.maintenance --seeds 0-9 --journal build/orders    skip seeds that passed there; add the others
 python -m tests.generated.maintenance --seeds 7 --steps lose:agency,erase:p1   run these steps instead of drawing them
 """
 
@@ -75,7 +75,8 @@ def describe(outcome):
         lines += [
             f"  steps: {' '.join(outcome.steps)}",
             f"  {outcome.failure}",
-            f"  To repeat it: python -m tests.generated.maintenance --seeds {outcome.seed} --steps '{','.join(outcome.steps)}'",
+            f"  To repeat it: python -m tests.generated.maintenance --seeds {outcome.seed} "
+            f"--steps '{','.join(outcome.steps)}'",
         ]
     return "\n".join(lines)
 
