@@ -10,8 +10,7 @@ ROW = re.compile(r"^( {6,10})(\w+/|\w+\.py) +(\S.*)$", re.MULTILINE)
 
 def rows():
     """Return the description of each path in the map, relative to the package."""
-    section = (ROOT / "docs/architecture.md").read_text().partition("## Source map\n")[2]
-    unwrapped = re.sub(r"\n {20,}", " ", section.partition("\n## ")[0])
+    unwrapped = re.sub(r"\n {20,}", " ", section("Source map"))
     found, parent = {}, ""
     for indent, name, description in ROW.findall(unwrapped):
         if len(indent) == 10:
@@ -42,3 +41,23 @@ def test_every_folder_and_module_that_the_map_names_exists():
         assert (PACKAGE / path).exists(), path
         for name in re.findall(r"(?:\w+/)+(?!\w)|[\w/]+\.py", description):
             assert (PACKAGE / path / name).exists() or (PACKAGE / name).exists(), f"{name} in the row of {path}"
+
+
+def section(title):
+    return (ROOT / "docs/architecture.md").read_text().partition(f"## {title}\n")[2].partition("\n## ")[0]
+
+
+def test_the_figure_has_every_top_level_package():
+    figure = section("The packages").partition("```mermaid")[2]
+    assert {f"{name}/" for name in re.findall(r"(?:<br>|· )(\w+)", figure)} == packages_in(PACKAGE)
+
+
+def test_the_files_of_the_typical_changes_exist():
+    paths = re.findall(r"`(\w+/[\w/.]*)`", section("Five typical changes"))
+    assert len(paths) > 20
+    assert [path for path in paths if not ((PACKAGE / path).exists() or (ROOT / path).exists())] == []
+
+
+def test_the_unit_tests_have_a_folder_for_each_package():
+    folders = {f"{path.parent.name}/" for path in (ROOT / "tests/unit").glob("*/__init__.py")}
+    assert folders == packages_in(PACKAGE) | {"bench/"}
