@@ -19,6 +19,7 @@ from anycorn.typing import ConnectionState
 from anycorn.utils import default_tls_extension
 from starlette.types import ASGIApp, Message, Scope
 
+from p2pledger.moved import names_of
 from p2pledger.network.streams import FastTlsStream, TcpStream
 from p2pledger.service.http.turns import Turn
 
@@ -32,7 +33,7 @@ _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError)
 _log = structlog.get_logger()
 
 
-class Connection:
+class HttpConnection:
     """One client's connection. It is also the task group in which anycorn starts the application."""
 
     def __init__(
@@ -180,3 +181,6 @@ class _Inbox:
 
     def close(self) -> None:
         self._receiver.close()
+
+
+__getattr__ = names_of(__name__)

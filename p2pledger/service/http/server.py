@@ -16,7 +16,7 @@ from anycorn.worker_context import WorkerContext
 from p2pledger.home.config import Address
 from p2pledger.network.streams import FastTlsStream, TcpStream
 from p2pledger.service.certificates import RenewableTls
-from p2pledger.service.http.connection import Connection
+from p2pledger.service.http.connection import HttpConnection
 
 _log = structlog.get_logger()
 CONNECTIONS_MAX = 1_000
@@ -48,14 +48,16 @@ async def serve_on(
 
     After `until` it takes no more connections, and ends when all requests are answered, or `graceful_timeout` is over.
     """
-    context, slots, served = WorkerContext(None), trio.Semaphore(CONNECTIONS_MAX), set[Connection]()
+    context, slots, served = WorkerContext(None), trio.Semaphore(CONNECTIONS_MAX), set[HttpConnection]()
     tls = RenewableTls(config.create_ssl_context, [Path(file) for file in (config.certfile, config.keyfile) if file])
 
     async def one(tcp: trio.SocketStream) -> None:
         try:
             async with slots, trio.open_nursery() as requests:
                 stream = await _open_stream(tcp, tls.current(), config.ssl_handshake_timeout)
-                connection = Connection(stream, config, context, requests, lambda: len(served) > CONNECTIONS_MAX // 2)
+                connection = HttpConnection(
+                    stream, config, context, requests, lambda: len(served) > CONNECTIONS_MAX // 2
+                )
                 served.add(connection)
                 try:
                     await connection.serve(app, tcp.socket.getpeername()[:2], tcp.socket.getsockname()[:2])
