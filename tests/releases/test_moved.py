@@ -83,6 +83,12 @@ def test_a_moved_package_keeps_its_data_files():
     assert files("p2pledger.client.wallet").joinpath("bip39_english.txt").read_text().startswith("abandon")
 
 
+def test_the_samples_are_where_released_guides_find_them():
+    folder = Path(p2pledger.__file__).parent / "samples" / "bundles"
+    assert len(list(folder.glob("Patria_Schimmel_*.json"))) == 1
+    assert files("p2pledger.samples") / "bundles" == folder
+
+
 def test_the_folder_that_a_moved_package_left_behind_does_not_hide_it(tmp_path, monkeypatch):
     (tmp_path / "catalogue" / "__pycache__").mkdir(parents=True)
     monkeypatch.setattr(p2pledger, "__path__", [str(tmp_path), *p2pledger.__path__])
