@@ -70,9 +70,14 @@ def more() -> None:
 
     from p2pledger.primitives.codec import Record
     from p2pledger.primitives.limits import HOLDERS_MAX, PRUNE_DISTANCE_HEIGHTS
-    from tests.unit.execution.ledger import HOUR_MS, hash32, id16, key
     from tests.unit.execution.test_evidence import NODE, PAIRS, proof
-    from tests.unit.health.world import BERG, DOCTOR, PATIENT, SEE, TAL, WALD, World, account
+
+    if __name__ == "__main__":  # The paths in release 0.1.0.
+        from tests.unit.execution.ledger import HOUR_MS, hash32, id16, key
+        from tests.unit.health.world import BERG, DOCTOR, PATIENT, SEE, TAL, WALD, World, account
+    else:
+        from tests.support.health.world import BERG, DOCTOR, PATIENT, SEE, TAL, WALD, World, account
+        from tests.support.ledger.ledger import HOUR_MS, hash32, id16, key
 
     class Unheard(Record, frozen=True, tag=126):
         """An operation of no rules."""
