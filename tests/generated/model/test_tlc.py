@@ -14,5 +14,5 @@ pytestmark = pytest.mark.extended("model")
 def test_the_small_models_hold_and_every_unsafe_variant_is_found() -> None:
     """P2 to P20: what `make model-short` asks, with the answers that are expected."""
     command = [sys.executable, "-m", "tests.generated.model.run", "--short", "--workers", "2"]
-    done = subprocess.run(command, cwd=FOLDER.parents[1], capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=FOLDER.parents[2], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

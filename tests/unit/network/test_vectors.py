@@ -88,7 +88,7 @@ def test_what_is_written_down_can_be_read() -> None:
 
 def test_the_document_shows_these_bytes() -> None:
     """docs/reference/formats.md quotes the short vectors as they are."""
-    document = (PATH.parent.parent.parent / "docs" / "reference" / "formats.md").read_text()
+    document = (PATH.parents[3] / "docs" / "reference" / "formats.md").read_text()
     vectors = current()
     assert isinstance(vectors["requests"], dict)
     assert isinstance(vectors["peer_messages"], dict)
