@@ -5,6 +5,7 @@ import json
 import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey
+from structlog.testing import capture_logs
 
 from p2pledger.custodian.staff.registration import Staff
 from p2pledger.demo.issuer import Issuer
@@ -170,3 +171,19 @@ async def test_a_read_scope_does_not_lift_a_search_filter_in_any_list(place, rea
     for path in ("Observation?patient=ann", "Patient/ann/$everything", with_results):
         assert {*ids(await place.get(path, **headers))} - {"ann", "visit"} == {"laboratory"}, path
     assert (await place.get("Observation/social-history", **headers)).status_code == 200
+
+
+async def test_the_reason_of_a_401_is_logged_and_not_sent(place: Place) -> None:
+    place.patient("ann")
+    ours, theirs = (
+        place.token("ann", "patient/*.rs", fhirUser=f"{server}/Patient/ann")
+        for server in (place.running.upstream.base, "https://other.example/fhir")
+    )
+    with capture_logs() as logs:
+        answers = [await place.http.get(f"{place.url}/Patient/ann", headers=one) for one in (ours, theirs, {})]
+    assert [answer.status_code for answer in answers] == [200, 401, 401]
+    assert [line["reason"] for line in logs if line["event"] == "token_refused"] == [
+        "the token's claim 'fhirUser' names a patient of another FHIR server",
+        "the request has no Authorization header with a bearer token",
+    ]
+    assert "fhirUser" not in answers[1].text

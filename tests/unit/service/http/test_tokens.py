@@ -7,13 +7,12 @@ from typing import Any
 import pytest
 from joserfc import jws
 from joserfc.jwk import ECKey
-from structlog.testing import capture_logs
 
 from p2pledger.service.http.auth.scopes import Scopes
 from p2pledger.service.http.auth.settings import TokensSection
 from p2pledger.service.http.auth.tokens import Bearer, Provider
 from p2pledger.service.http.errors import RequestError
-from tests.unit.gateway.place import Place, observation
+from tests.unit.gateway.place import observation
 
 ISSUER, BASE, NOW_S = "https://login.city.example/adfs", "https://fhir.city.example/r4", 1_800_000_000
 TRUST = "http://login.city.example/adfs/services/trust"
@@ -140,23 +139,6 @@ async def test_each_refusal_has_its_reason(header: dict[str, Any], claims: dict[
 
 def test_an_empty_filter_does_not_widen_a_scope() -> None:
     assert not Scopes.parse("user/Observation.rs?category=").show(observation("pulse"))
-
-
-@pytest.mark.slow
-async def test_the_reason_of_a_401_is_logged_and_not_sent(place: Place) -> None:
-    place.patient("ann")
-    ours, theirs = (
-        place.token("ann", "patient/*.rs", fhirUser=f"{server}/Patient/ann")
-        for server in (place.running.upstream.base, "https://other.example/fhir")
-    )
-    with capture_logs() as logs:
-        answers = [await place.http.get(f"{place.url}/Patient/ann", headers=one) for one in (ours, theirs, {})]
-    assert [answer.status_code for answer in answers] == [200, 401, 401]
-    assert [line["reason"] for line in logs if line["event"] == "token_refused"] == [
-        "the token's claim 'fhirUser' names a patient of another FHIR server",
-        "the request has no Authorization header with a bearer token",
-    ]
-    assert "fhirUser" not in answers[1].text
 
 
 @pytest.mark.parametrize("change", ["expiry", "hourly refresh", "unknown key"])
