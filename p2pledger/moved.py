@@ -10,7 +10,7 @@ import sys
 import warnings
 from collections.abc import Callable
 from functools import cache
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from types import CodeType, ModuleType
 from typing import NamedTuple
 
@@ -56,7 +56,7 @@ def _spec_of(path: str) -> ModuleSpec | None:
         spec = find_spec(_ROOT + path)
     except ModuleNotFoundError:  # Its package does not exist either.
         return None
-    return spec if spec and spec.origin else None
+    return spec if spec and not isinstance(spec.loader, OldModules) else None
 
 
 def _was_package(old: str) -> bool:
@@ -121,23 +121,84 @@ def _public_names(module: str) -> list[str]:
     return sorted(name for name in names if not name.startswith("_") and not _is_submodule(module, name))
 
 
+class OldModule(ModuleType):
+    """A module at an old path. Assigning to one of its names, as `mock.patch` does, also changes today's module."""
+
+    __slots__ = ("_replaced",)
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self._replaced: dict[str, tuple[ModuleType, str, object]]
+        super().__setattr__("_replaced", {})
+
+    def __getattr__(self, name: str) -> object:
+        if name == "__file__" and (spec := _new_spec(self.__name__)):
+            return spec.origin
+        if not name.startswith("__") and _is_submodule(self.__name__, name):
+            return importlib.import_module(f"{self.__name__}.{name}")
+        return names_of(self.__name__, stacklevel=3)(name)
+
+    def __dir__(self) -> list[str]:
+        return _public_names(self.__name__)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        super().__setattr__(name, value)
+        if name.startswith("__") or _is_submodule(self.__name__, name):
+            return
+        for path in _candidates(self.__name__.removeprefix(_ROOT), name):
+            if ":" not in path and (original := _look_up(path)) is not _MISSING:
+                home, _, new_name = path.rpartition(".")
+                self._replaced.setdefault(name, (sys.modules[_ROOT + home], new_name, original))
+                setattr(sys.modules[_ROOT + home], new_name, value)
+                return
+
+    def __delattr__(self, name: str) -> None:
+        """Undo an assignment. This is how `mock.patch` restores a name that is not in the module's dictionary."""
+        super().__delattr__(name)
+        if name in self._replaced:
+            setattr(*self._replaced.pop(name))
+
+
+def _new_spec(module: str) -> ModuleSpec | None:
+    """Find the module that has taken an old module's place."""
+    homes = homes_of(module.removeprefix(_ROOT))
+    return _spec_of(homes[0]) if homes else None
+
+
+class _DataFolder(SourceFileLoader):
+    """Loads a folder of data as the ordinary package that it was. A namespace package would have no `__file__`."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Run nothing, because the folder has no `__init__.py`."""
+
+
 class OldModules:
     """The finder and loader of old module paths. It is asked only about paths that have no source file."""
 
     def find_spec(self, name: str) -> ModuleSpec | None:
         """Return the spec of a forwarding module if `name` is an old path, and None otherwise."""
+        if name == "p2pledger.samples":
+            from importlib.util import spec_from_loader
+
+            return spec_from_loader(
+                name, _DataFolder(name, f"{sys.modules['p2pledger'].__path__[0]}/samples/__init__.py")
+            )
         old = name.removeprefix(_ROOT)
         if old == name or not (old in moved_paths().modules or homes_of(old)):
             return None
         is_package = _was_package(old)
         return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]  # importlib.abc is slow to import
 
-    def create_module(self, spec: ModuleSpec) -> ModuleType | None:
-        """Let Python create an ordinary, empty module."""
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        """Create the forwarding module."""
+        return OldModule(spec.name)
 
     def exec_module(self, module: ModuleType) -> None:
-        """Install the forwarding `__getattr__`. Nothing is imported until a name is read."""
-        vars(module)["__getattr__"] = names_of(module.__name__)
+        """Import nothing until a name is read."""
+
+    def get_data(self, path: str) -> bytes:
+        """Read a data file for `pkgutil.get_data`."""
+        return SourceFileLoader("", path).get_data(path)
 
     def get_code(self, name: str) -> CodeType:
         """Return code that runs the new module as a script, so that `python -m OLD.PATH` keeps working."""
@@ -149,6 +210,5 @@ class OldModules:
 
     def get_resource_reader(self, name: str) -> object:
         """Let `importlib.resources.files` find the data files of a package that has moved."""
-        homes = homes_of(name.removeprefix(_ROOT))
-        spec = _spec_of(homes[0]) if homes else None
-        return spec and spec.loader.get_resource_reader(spec.name)  # type: ignore[union-attr]
+        spec = _new_spec(name)
+        return spec and spec.loader and spec.loader.get_resource_reader(spec.name)  # type: ignore[attr-defined]

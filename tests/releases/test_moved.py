@@ -7,6 +7,7 @@ import sys
 import warnings
 from importlib.resources import files
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -77,6 +78,33 @@ def test_a_module_of_a_moved_package_is_imported_by_its_old_path():
         from p2pledger.client.wallet import keyring
 
         assert keyring.Wallet is Wallet
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_a_patch_at_an_old_path_takes_effect_and_is_undone():
+    local_id, target = module("health.fhir.resources").local_id, "p2pledger.fhir.resources.without_version"
+    with mock.patch(target, return_value="outer"):
+        with mock.patch(target, return_value="inner"):
+            assert local_id("Patient/7") == "inner"
+        assert local_id("Patient/7") == "outer"
+    assert local_id("Patient/7") == "7"
+
+
+def test_an_old_package_lists_its_names_and_has_its_modules_as_attributes(monkeypatch):
+    monkeypatch.delitem(sys.modules, "p2pledger.rules", raising=False)
+    assert module("rules").two.__file__ == module("health.protocol_versions.two").__file__
+    assert "have" in dir(module("rules"))
+
+
+def test_a_moved_folder_without_an_init_file_is_forwarded():
+    assert Path(module("store.sql.migrations.versions.format_1").__file__).is_file()
+
+
+@pytest.mark.parametrize(("package", "name"), [("i18n", "common/en.json"), ("samples", "README.md")])
+def test_data_files_are_found_beside_an_old_package(package, name):
+    file = Path(module(package).__file__).parent / name
+    assert pkgutil.get_data(f"p2pledger.{package}", name) == file.read_bytes()
+    assert str(files(f"p2pledger.{package}") / name) == str(file)
 
 
 def test_a_moved_package_keeps_its_data_files():
