@@ -69,7 +69,7 @@ def test_the_fast_tier_covers_every_package(fast_files, pytestconfig) -> None:
     """Fast tests import each package by name, and each package's folder of unit tests has some of them."""
     unit = ROOT / "tests" / "unit"
     if is_searched(unit, pytestconfig):
-        packages = {path.parent.name for path in ROOT.glob("p2pledger/*/*.py")} - {"samples"}  # only data
+        packages = {path.parent.name for path in ROOT.glob("p2pledger/*/*.py")}
         imported = {name for file in fast_files for name in re.findall(r"from p2pledger\.(\w+)", file.read_text())}
         assert packages and packages - imported == set()
         folders = {path.parent for path in unit.glob("*/__init__.py")}
