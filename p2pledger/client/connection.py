@@ -12,9 +12,15 @@ import trio
 from p2pledger.network.connection import STREAM_ENDS, AccountMultiplexer, authenticated
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.network.ledger_api import Failure, SubmitMany
-from p2pledger.network.lines_api import GetLineStatus, LineStatusReply
 from p2pledger.network.outbox import Outbox
-from p2pledger.network.status_api import ConditionReply, GetCondition, GetStatus, StatusReply
+from p2pledger.network.status_api import (
+    ConditionReply,
+    GetCondition,
+    GetLineStatus,
+    GetStatus,
+    LineStatusReply,
+    StatusReply,
+)
 from p2pledger.network.tls import tls_reason
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives import limits

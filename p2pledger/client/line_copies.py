@@ -7,8 +7,7 @@ import trio
 from p2pledger.client.links import Node
 from p2pledger.client.plurals import counted
 from p2pledger.client.requests import FAULTS, Asker
-from p2pledger.network.lines_api import GetLineStatus, LineStatusReply, NodeLines
-from p2pledger.network.status_api import StatusReply
+from p2pledger.network.status_api import GetLineStatus, LineStatusReply, NodeLines, StatusReply
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 
 SETTLE_S = 10.0

@@ -15,12 +15,11 @@ from p2pledger.network.lines_api import (
     AcceptLineLoss,
     CheckLines,
     GetLineGaps,
-    GetLineStatus,
     LineGapsReply,
     LinesTakenReply,
-    LineStatusReply,
     OfferLines,
 )
+from p2pledger.network.status_api import GetLineStatus, LineStatusReply
 
 POLL_S = 0.1
 

@@ -13,8 +13,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.line_copies import reported_lines
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS, reason
-from p2pledger.network.lines_api import LineStatusReply
-from p2pledger.network.status_api import ConditionReply, GetMember, MemberReply, StatusReply
+from p2pledger.network.status_api import ConditionReply, GetMember, LineStatusReply, MemberReply, StatusReply
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import NodeId
 

@@ -25,7 +25,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.access.log_format import PatientLogs
 from p2pledger.health.wire.api import GetLog, LogReply
 from p2pledger.health.wire.held_lines_api import HELD_LINES_MAX, GetHeldLines, HeldLinesReply
-from p2pledger.network.lines_api import NodeLines
+from p2pledger.network.status_api import NodeLines
 from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 from p2pledger.state.ordered import OrderedMap
 

@@ -47,7 +47,6 @@ from p2pledger.home.files import (
     write_new,
 )
 from p2pledger.home.founding_files import card_from_json
-from p2pledger.home.hsm import token_key
 from p2pledger.home.layout import ORGANISATION_KEY_NAMES, Layout
 from p2pledger.network.certificates import CERTIFICATE_BYTES_MAX, check_certificate
 from p2pledger.primitives.codec import decode
@@ -346,6 +345,8 @@ def _consensus_key(layout: Layout, signer: SignerSection) -> Ed25519Signer:
             f"{path} exists, but {where} says that the key is elsewhere. A key in two places can double-sign: remove "
             "the file or the setting"
         )
+    from p2pledger.home.hsm import token_key
+
     return RemoteConsensusKey() if signer.at else token_key(layout, signer)
 
 

@@ -1,6 +1,7 @@
 """Client protocol: see who holds the lines of the logs, and bring lines back.
 
-Nodes of release 0.3.0 do not know these requests, and end the session.
+Nodes of release 0.3.0 do not know these requests, and end the session. `GetLineStatus` and its reply are defined in
+`status_api`, so that `p2pledger status` need not load the messages between nodes.
 """
 
 from typing import Annotated
@@ -11,16 +12,10 @@ from p2pledger.engine.lines.gaps import Gaps
 from p2pledger.engine.messages import ChunkCopies, StateKey
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record
-from p2pledger.primitives.ids import U64, NodeId
+from p2pledger.primitives.ids import U64
 
 GAP_LOGS_MAX = 512
 """The number of logs in one `LineGapsReply` or `AcceptLineLoss`."""
-
-
-class GetLineStatus(Record, frozen=True, tag=170):
-    """Get how many lines the node lacks, and which validators hold all. Anybody may ask. Reply: LineStatusReply."""
-
-    id: U64
 
 
 class CheckLines(Record, frozen=True, tag=171):
@@ -50,39 +45,6 @@ class AcceptLineLoss(Record, frozen=True, tag=174):
 
     id: U64
     logs: Annotated[tuple[StateKey, ...], Meta(max_length=GAP_LOGS_MAX)]
-
-
-class NodeLines(Record, frozen=True):
-    """How complete one node's logs are, by its own word."""
-
-    node: NodeId
-    member: str
-    holds_all: bool | None
-    """Whether it has every line that any validator has. None if it does not answer, or does not know yet."""
-    missing: U64 | None
-    """The number of lines that it has yet to fetch, as far as it has counted. None if it does not say."""
-    lost: U64
-    """The number of further lines that it lacks, and that its operator has accepted as lost."""
-
-
-class LineStatusReply(Record, frozen=True, tag=176):
-    """How complete the logs are, at this node and at each validator."""
-
-    id: U64
-    has_line_store: bool
-    """False before protocol version 3, when the lines are part of the state."""
-    own: NodeLines
-    is_counted: bool
-    """Whether the node knows all of its gaps."""
-    is_written: bool
-    """Whether all lines that it has taken in are on its disk."""
-    is_exhausted: bool
-    """Whether it has asked all other validators for each line that it lacks, in vain."""
-    checked_ms_ago: U64 | None
-    """The time since it last finished checking all logs, or None if it has not since it started."""
-    validators: tuple[NodeLines, ...]
-    copies_needed: U64
-    """The number of complete copies that must remain when a disk is given up."""
 
 
 class LineGapsReply(Record, frozen=True, tag=177):

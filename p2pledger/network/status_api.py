@@ -154,3 +154,42 @@ class MemberReply(Record, frozen=True, tag=64):
     failure: str = ""
     is_still: bool = False
     """Whether the node is linked but does not answer."""
+
+
+class GetLineStatus(Record, frozen=True, tag=170):
+    """Get how many lines the node lacks, and which validators hold all. Anybody may ask. Reply: LineStatusReply."""
+
+    id: U64
+
+
+class NodeLines(Record, frozen=True):
+    """How complete one node's logs are, by its own word."""
+
+    node: NodeId
+    member: str
+    holds_all: bool | None
+    """Whether it has every line that any validator has. None if it does not answer, or does not know yet."""
+    missing: U64 | None
+    """The number of lines that it has yet to fetch, as far as it has counted. None if it does not say."""
+    lost: U64
+    """The number of further lines that it lacks, and that its operator has accepted as lost."""
+
+
+class LineStatusReply(Record, frozen=True, tag=176):
+    """How complete the logs are, at this node and at each validator."""
+
+    id: U64
+    has_line_store: bool
+    """False before protocol version 3, when the lines are part of the state."""
+    own: NodeLines
+    is_counted: bool
+    """Whether the node knows all of its gaps."""
+    is_written: bool
+    """Whether all lines that it has taken in are on its disk."""
+    is_exhausted: bool
+    """Whether it has asked all other validators for each line that it lacks, in vain."""
+    checked_ms_ago: U64 | None
+    """The time since it last finished checking all logs, or None if it has not since it started."""
+    validators: tuple[NodeLines, ...]
+    copies_needed: U64
+    """The number of complete copies that must remain when a disk is given up."""

@@ -11,7 +11,7 @@ import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
@@ -79,6 +79,8 @@ class Connector:
     _members: "list[AllMembers]" = field(default_factory=list, compare=False, repr=False)
     _locator: "list[NodeLocator]" = field(default_factory=list, compare=False, repr=False, kw_only=True)
     _shared_account: "list[SigningKey]" = field(default_factory=list, compare=False, repr=False, kw_only=True)
+    _loaded_home: "Home | None" = field(default=None, compare=False, repr=False, kw_only=True)
+    """Set for the length of `ask_status`. Otherwise the home is read again each time, because it may have changed."""
 
     # The chain and its nodes
 
@@ -88,7 +90,7 @@ class Connector:
         from p2pledger.home.layout import Layout
 
         if self.genesis_file is None:
-            founding = load_founding(Layout(self._home_folder()))
+            founding = self._loaded_home.founding if self._loaded_home else load_founding(Layout(self._home_folder()))
         else:
             founding = load_genesis(self.genesis_file)
         if self.wallet_file is not None:
@@ -146,7 +148,7 @@ class Connector:
     def home(self) -> "Home":
         """Load and check the member's home. Raise ConfigError if it is missing or unusable."""
         self._home_folder()
-        return self.session.load_home()
+        return self._loaded_home or self.session.load_home()
 
     def _home_folder(self) -> Path:
         folder = self.session.home
@@ -351,13 +353,15 @@ class Connector:
 
     def ask_status(self, work: "Callable[[Asker], Awaitable[T]]") -> T:
         """Run `work` like `ask`, as `anybody`, with a client that starts quickly because it can only send requests."""
-        account = self.anybody()
+        needs_home = self.wallet_file is None and self.session.home.is_dir()
+        connector = replace(self, _loaded_home=self.home(), _locator=[]) if needs_home else self
+        account = connector.anybody()
 
         async def alone(open_as: "_OpenAs[Asker]") -> T:
             async with open_as(account) as asker:
                 return await work(asker)
 
-        return self._ask(self.locator().opened_for_status, alone)
+        return connector._ask(connector.locator().opened_for_status, alone)
 
     def _ask(self, open_at: _Open[C], work: Callable[[_OpenAs[C]], Awaitable[T]]) -> T:
         nodes, opened = self.nodes(), list[C]()

@@ -9,7 +9,6 @@ import math
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -261,6 +260,8 @@ class NodeLocator:
                 asked = nodes or await self._answering()
                 async with self.opened(asked, SigningKey(secrets.token_bytes(32))) as ledger:
                     return await work(ledger)
+
+        from concurrent.futures import ThreadPoolExecutor
 
         with ThreadPoolExecutor(1) as aside:
             return aside.submit(trio.run, main).result()

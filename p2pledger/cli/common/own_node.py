@@ -13,7 +13,7 @@ from p2pledger.primitives.errors import ConfigError, P2PLedgerError, Unreachable
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.network.lines_api import LineStatusReply
+    from p2pledger.network.status_api import LineStatusReply
 
 T = TypeVar("T")
 GIVE_UP_LINES = click.option(

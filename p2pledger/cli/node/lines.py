@@ -23,7 +23,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.network.lines_api import LineStatusReply
+    from p2pledger.network.status_api import LineStatusReply
 
 T = TypeVar("T")
 

@@ -18,10 +18,10 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.requests import Asker
     from p2pledger.engine.diagnosis import ValidatorHealth
-    from p2pledger.network.lines_api import LineStatusReply
     from p2pledger.network.status_api import (
         ConditionReply,
         Equivocation,
+        LineStatusReply,
         ObservingFacts,
         StatusReply,
         ValidatorStatus,

@@ -12,12 +12,11 @@ from p2pledger.network.lines_api import (
     AcceptLineLoss,
     CheckLines,
     GetLineGaps,
-    GetLineStatus,
     LineGapsReply,
     LinesTakenReply,
-    LineStatusReply,
     OfferLines,
 )
+from p2pledger.network.status_api import GetLineStatus, LineStatusReply
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes16
 

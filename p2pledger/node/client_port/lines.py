@@ -13,11 +13,11 @@ from p2pledger.network.lines_api import (
     AcceptLineLoss,
     CheckLines,
     GetLineGaps,
-    GetLineStatus,
     LineGapsReply,
     LinesTakenReply,
     OfferLines,
 )
+from p2pledger.network.status_api import GetLineStatus
 from p2pledger.node.monitoring.line_copies import line_status
 from p2pledger.node.monitoring.peer_reports import PeerReports
 from p2pledger.primitives.errors import Code, Rejected

@@ -11,7 +11,7 @@ from p2pledger.client.line_import import ImportCount, LineImport, begin_check, s
 from p2pledger.client.plurals import counted
 from p2pledger.execution.logs import LogFormat
 from p2pledger.home.home import Home
-from p2pledger.network.lines_api import LineStatusReply
+from p2pledger.network.status_api import LineStatusReply
 from p2pledger.node.maintenance.line_files import log_format_in
 from p2pledger.node.maintenance.line_repair import OtherLines, lines_in
 from p2pledger.node.maintenance.line_sources import LineSources, executed_lines, snapshot_lines

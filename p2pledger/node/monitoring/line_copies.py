@@ -4,8 +4,7 @@ import trio
 
 from p2pledger.engine.diagnosis import ProblemKind
 from p2pledger.engine.messages import LINES_HELD, HeaderRequest, LinesHeld
-from p2pledger.network.lines_api import LineStatusReply, NodeLines
-from p2pledger.network.status_api import GetMember
+from p2pledger.network.status_api import GetMember, LineStatusReply, NodeLines
 from p2pledger.node.monitoring.peer_reports import PeerReports
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height, NodeId

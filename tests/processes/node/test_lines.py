@@ -20,7 +20,8 @@ from p2pledger.health import state_keys
 from p2pledger.health.access.log_format import PatientLogs
 from p2pledger.health.wire.held_lines_api import GetHeldLines, HeldLinesReply
 from p2pledger.home.home import Home
-from p2pledger.network.lines_api import CheckLines, LineStatusReply
+from p2pledger.network.lines_api import CheckLines
+from p2pledger.network.status_api import LineStatusReply
 from p2pledger.node.storage.state_store import LmdbStateStore
 from p2pledger.primitives.errors import ProofError, Rejected, Unavailable
 from p2pledger.wallet.keyring import Wallet, create_wallet

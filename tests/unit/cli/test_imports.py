@@ -15,7 +15,10 @@ SOURCES = {
 }
 COMMANDS = {name for name, text in SOURCES.items() if re.search(r"^@\w+\.(command|group)\(", text, re.MULTILINE)}
 NOT_FOR_STATUS = (
-    *(f"p2pledger.{name}" for name in ("health", "contracts", "custodian", "wallet", "client.ledger")),
+    *(
+        f"p2pledger.{name}"
+        for name in ("health", "contracts", "custodian", "wallet", "client.ledger", "engine.messages")
+    ),
     *("structlog", "rich", "asyncio", "sqlalchemy", "prometheus_client"),
 )
 

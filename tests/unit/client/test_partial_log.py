@@ -13,8 +13,7 @@ from p2pledger.health.access.log import decode_line
 from p2pledger.health.i18n import ENGLISH
 from p2pledger.health.wire.api import GetLog
 from p2pledger.health.wire.held_lines_api import GetHeldLines, HeldLinesReply
-from p2pledger.network.lines_api import GetLineStatus, LineStatusReply, NodeLines
-from p2pledger.network.status_api import GetStatus, StatusReply
+from p2pledger.network.status_api import GetLineStatus, GetStatus, LineStatusReply, NodeLines, StatusReply
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ProofError, Unavailable
 from p2pledger.records import patient_export

@@ -6,7 +6,7 @@ from p2pledger.custodian.access_log import remaining_lines
 from p2pledger.gateway.disclosure import access_log
 from p2pledger.health.wire.api import GetLog
 from p2pledger.health.wire.held_lines_api import GetHeldLines, HeldLinesReply
-from p2pledger.network.lines_api import GetLineStatus, LineStatusReply, NodeLines
+from p2pledger.network.status_api import GetLineStatus, LineStatusReply, NodeLines
 from p2pledger.primitives.errors import Unavailable
 from tests.unit.gateway.disclosure.test_late_reports import outage, send_journal
 from tests.unit.gateway.place import StoppableNode
