@@ -1,5 +1,7 @@
 """Build lies for a node that is catching up: rival chains, and states and receipts that never were."""
 
+from collections.abc import Iterator
+from itertools import chain, islice
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -99,8 +101,8 @@ class SyncLies:
         known, before = self._node.engine.charters, self._node.ledger.block(Height(true.request.start - 1))
         parent = known.founding.header if before is None else before.header
         epochs = [known.of(Epoch(epoch)) for epoch in range(1, true.blocks[0].header.epoch + 1)]
-        for _ in range(_REHEARSALS):
-            lie, words = self._past(true)
+        drawn = (self._past(true) for _ in range(_REHEARSALS))
+        for lie, words in chain(islice(_swapped_operations(true), 1), drawn):
             kind = words.translate(dict.fromkeys(b"0123456789")).partition(",")[0]
             if "request" in kind or kind in self._told or not is_well_formed(lie):
                 continue
@@ -146,3 +148,18 @@ class SyncLies:
         if isinstance(batch, PrunedBatch):
             return batch
         return seal(self._lies.liar.chain, self._node.key, 0, parse_batch(batch).transactions)
+
+
+def _swapped_operations(true: wire.PastReply) -> Iterator[tuple[wire.PastReply, str]]:
+    """Yield replies in which a transaction is pruned, and its operations have replaced those of the next one.
+
+    That needs a batch of several transactions, which is too rare for a random alteration to hit.
+    """
+    for at, block in enumerate(true.blocks):
+        for place, batch in enumerate(block.batches):
+            if isinstance(batch, bytes) and len((whole := prunable(batch)).transactions) > 1:
+                first, second, *others = whole.transactions
+                swapped = replace(whole, transactions=(first, replace(second, operations=first.operations), *others))
+                batches = (*block.batches[:place], swapped.without({0}), *block.batches[place + 1 :])
+                blocks = (*true.blocks[:at], replace(block, batches=batches), *true.blocks[at + 1 :])
+                yield replace(true, blocks=blocks), "it swaps operations in a pruned batch"
