@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 
 from cachetools import LRUCache
 
-from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, Tie, may_follow, may_fulfil, may_have_part
+from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, Tie, may_follow, may_have_part, possible_ties
 from p2pledger.health.fhir.editing import parsed
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
@@ -155,6 +155,7 @@ def _may_pass_on(hidden: _Shape, other: _Shape, whole: Whole) -> bool:
     if may_follow(hidden.kind, other.kind):
         return True
     is_part = not hidden.has_known_links and may_have_part(hidden.kind, other.kind)
+    ties = possible_ties(hidden.kind, other.kind)
     if whole.encounters:
-        return not other.names_visit and (is_part or may_fulfil(hidden.kind, other.kind))
-    return is_part
+        return not other.names_visit and (is_part or bool(ties))
+    return is_part or Tie.WHOLE in ties

@@ -10,10 +10,11 @@ from dataclasses import dataclass
 from p2pledger.gateway.labels.fetcher import Fetcher, Wanted
 from p2pledger.gateway.labels.found import Key, key_of
 from p2pledger.gateway.labels.referrers import ALL_REFERRERS, types_of
-from p2pledger.health.fhir.belonging import LETTERS, ChartGraph, RecordTies, Tie, may_have_part
+from p2pledger.health.fhir.belonging import LETTERS, LISTED_PARTS, ChartGraph, RecordTies, Tie, may_have_part
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
+from p2pledger.records.wholes import Whole
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,15 +38,19 @@ class _Need(Value, frozen=True):
 class BelongingLookup:
     """One walk from some records to all that they may belong to."""
 
-    def __init__(self, fetcher: Fetcher, items: Sequence[ExtractedResource]) -> None:
-        self._fetcher, self._items = fetcher, [*items]
+    def __init__(self, fetcher: Fetcher, items: Sequence[ExtractedResource], hidden: Whole) -> None:
+        """If nothing is `hidden`, only the visits are looked up, on which a permission depends."""
+        self._fetcher, self._items, self._hidden = fetcher, [*items], hidden
+        self.only_visits = not hidden
         self._current = {key_of(x): place for place, x in enumerate(items) if x.around.get("type") == "searchset"}
         """Where each record's current version is. One that no search has found may be an earlier version."""
         self._incomplete = set[int]()
+        self._without_visit = set[int]()
+        """Those of the incomplete records whose visit or order could not be looked up."""
 
-    async def surroundings(self, *, only_visits: bool) -> Surroundings:
-        """Look the records up, in one batch for each type and step. A permission depends on `only_visits`."""
-        followed, waiting = set[tuple[int, bool]](), {(place, only_visits) for place in range(len(self._items))}
+    async def surroundings(self) -> Surroundings:
+        """Look the records up, in one batch for each type and step."""
+        followed, waiting = set[tuple[int, bool]](), {(x, self.only_visits) for x in range(len(self._items))}
         while waiting:
             followed |= waiting
             needs = [need for one in sorted(waiting) for need in self._needs(*one)]
@@ -53,18 +58,26 @@ class BelongingLookup:
             waiting = {(self._add(item), need.is_for_visit) for need in needs for item in self._found(need)} - followed
         latest = ((place, self._current.get(key_of(item), place)) for place, item in enumerate(self._items))
         ties = [item.derived(RecordTies.of) for item in self._items]
-        return Surroundings(ChartGraph(ties, {x: y for x, y in latest if x != y}), frozenset(self._incomplete))
+        graph = ChartGraph(ties, {x: y for x, y in latest if x != y})
+        if self._without_visit:
+            self._incomplete.update(x for x in range(len(ties)) if self._without_visit.intersection(graph.orders(x)))
+        return Surroundings(graph, frozenset(self._incomplete))
 
     def _needs(self, place: int, only_visits: bool) -> Iterator[_Need]:
         record = self._items[place].derived(RecordTies.of)
-        for link in record.targets(Tie.VISIT) if only_visits else record.targets(Tie.VISIT, Tie.ORDER):
+        for link in record.targets(Tie.VISIT) if self.only_visits else record.targets(Tie.VISIT, Tie.ORDER):
             yield from (_Need(place, kind, link, is_for_visit=True) for kind in types_of(link))
         if only_visits or record.kind == "Patient":
             return
         itself = [] if (record.kind, record.id) in self._current else [Link(record.kind, record.id)]
-        for link in (*itself, *record.targets(Tie.VERSION, Tie.SUBJECT)):
+        # A record that names its own visit can be hidden as a part only with an excluded record.
+        may_be_part = self._hidden.records or not record.targets(Tie.VISIT)
+        wholes = record.targets(Tie.WHOLE) if may_be_part else []
+        for link in (*itself, *wholes, *record.targets(Tie.VERSION, Tie.SUBJECT)):
             yield from (_Need(place, kind, link) for kind in types_of(link))
         for kind in ALL_REFERRERS.get(record.kind, ()):
+            if not may_be_part and (kind, record.kind) in LISTED_PARTS:
+                continue
             is_settled = kind == "Encounter" and (record.is_lasting or record.targets(Tie.VISIT))
             if record.kind in LETTERS or (may_have_part(kind, record.kind) and not is_settled):
                 yield _Need(place, kind, None)
@@ -87,6 +100,8 @@ class BelongingLookup:
             found = self._fetcher.named(key)
         if found is None:
             self._incomplete.add(need.place)
+            if need.is_for_visit:
+                self._without_visit.add(need.place)
         return found or ()
 
     def _add(self, item: ExtractedResource) -> int:

@@ -54,7 +54,7 @@ _QUICK_BYTES = 128 * 1024
 _REVERSE_PARAMETERS = frozenset(name for kinds in ALL_REFERRERS.values() for some in kinds.values() for name in some)
 _SELDOM_USED = frozenset({"has-member", "derived-from", "focus"})
 """The references that few of a chart's observations have, so that one search can find all of those."""
-_OPTIONAL_REFERRERS = frozenset({"Appointment", "ImagingStudy", "Procedure", "ServiceRequest", "Specimen"})
+_OPTIONAL_REFERRERS = frozenset({"Appointment", "CarePlan", "ImagingStudy", "Procedure", "ServiceRequest", "Specimen"})
 """The referring types that are skipped if the server does not let the gateway list them. Many servers do not."""
 
 

@@ -91,7 +91,7 @@ class CompartmentHandles:
         origins, hidden, around = Origins(OriginResolver.of(items)), Whole.excluded_by(consents), None
         if hidden or named.encounters:
             assert lookup is not None, "these consents cannot be applied to a record by itself"
-            around = await lookup.surroundings(items, only_visits=not hidden)
+            around = await lookup.surroundings(items, hidden)
         if self._upstream is not None and named.authors:
             await origins.fetch_roles(self._upstream, items)
         builder = _EntryBuilder(

@@ -45,6 +45,7 @@ from p2pledger.health.fhir.sensitivity import Label, by_reason, has_security_lab
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.records.wholes import Whole
 from p2pledger.service.http.errors import Fault
 
 _log = structlog.get_logger()
@@ -216,11 +217,12 @@ class LabelLookup:
         """Find the items' own labels, without asking the upstream server."""
         self._answer = await self._label_by_content(self.items)
 
-    async def surroundings(self, items: Sequence[ExtractedResource], *, only_visits: bool) -> Surroundings:
+    async def surroundings(self, items: Sequence[ExtractedResource], hidden: Whole) -> Surroundings:
         """Return the graph of what some of the items may belong to, for consents that name visits or records."""
-        found = await BelongingLookup(self._fetcher, items).surroundings(only_visits=only_visits)
+        lookup = BelongingLookup(self._fetcher, items, hidden)
+        found = await lookup.surroundings()
         self.has_failed |= bool(found.incomplete)
-        self.may_lack_permitted |= only_visits and bool(found.incomplete)
+        self.may_lack_permitted |= lookup.only_visits and bool(found.incomplete)
         return found
 
     async def complete(self, places: Sequence[int]) -> list[tuple[str, ...]]:

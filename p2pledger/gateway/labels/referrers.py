@@ -47,8 +47,10 @@ ALL_REFERRERS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     **REFERRERS,
     "Condition": {"Encounter": ("diagnosis", "reason-reference")},
     "Procedure": {"Encounter": ("diagnosis", "reason-reference")},
-    "DocumentReference": {"DocumentReference": ("relatesto",)},
-    "Composition": {"Composition": ("related-ref",)},
+    "DocumentReference": {"DocumentReference": ("relatesto",), "Procedure": ()},
+    "Composition": {"Composition": ("related-ref",), "Procedure": ()},
+    "DiagnosticReport": {"Procedure": ()},
+    "Goal": {"CarePlan": ("goal",)},
 }
 """The same, and the references that pass on only an exclusion (`fhir.belonging`)."""
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")

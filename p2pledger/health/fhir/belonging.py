@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from p2pledger.health.fhir.code_tables import codings
 from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
@@ -21,7 +21,6 @@ from p2pledger.health.fhir.spans import ExtractedResource
 
 M = TypeVar("M")
 LETTERS = frozenset({"DocumentReference", "Composition"})
-_ORDERED = frozenset({"Observation", "DiagnosticReport", "ImagingStudy", "Specimen", "Procedure", "Media"})
 _DESCRIBING = {"Provenance": "target", "DocumentManifest": "content", "AppointmentResponse": "appointment"}
 """The types that only describe other records, each with the element that names those."""
 
@@ -32,13 +31,78 @@ class Tie(Enum):
     VISIT = auto()
     """Its visit, or the stay that a visit is part of."""
     ORDER = auto()
-    """The order that it fulfils, whose visit counts because the record names none itself."""
+    """The order that it fulfils or the event that it stems from, whose visit counts because the record names none."""
+    WHOLE = auto()
+    """What it exists for unless a record lists it as a part, as a dose exists for its prescription."""
     VERSION = auto()
     """The letter that it replaces, transforms, signs or adds to."""
     SUBJECT = auto()
     """What it describes, as a SubmissionSet describes a letter."""
     USE = auto()
     """Anything else. The target may be a part of the record, as a result is of its report."""
+
+
+class _Origin(NamedTuple):
+    """An element by which records of some types name what they stem from."""
+
+    kinds: tuple[str, ...]
+    path: str
+    targets: tuple[str, ...]
+    ties: tuple[Tie, ...] = (Tie.ORDER, Tie.WHOLE)
+
+
+_ORDERED = ("Observation", "DiagnosticReport", "ImagingStudy", "Specimen", "Procedure", "Media")
+_DOSES = ("MedicationAdministration", "MedicationDispense", "MedicationStatement")
+_REQUESTS = ("ServiceRequest", "MedicationRequest")
+_SERVICES = (*_ORDERED, *_DOSES, "Immunization", "SupplyDelivery")
+_BILLS = ("Claim", "ExplanationOfBenefit")
+_ONLY_VISIT = (Tie.ORDER,)
+_ORIGINS = (
+    # Medicines
+    _Origin(("MedicationAdministration",), "request", ("MedicationRequest",)),
+    _Origin(("MedicationDispense",), "authorizingPrescription", ("MedicationRequest",)),
+    _Origin(("MedicationRequest", "MedicationStatement"), "basedOn", ("MedicationRequest",)),
+    _Origin(("MedicationStatement",), "derivedFrom", ("MedicationRequest", *_DOSES), (Tie.WHOLE,)),
+    _Origin(_DOSES, "partOf", ("Procedure", *_DOSES)),
+    _Origin(("ImmunizationEvaluation",), "immunizationEvent", ("Immunization",)),
+    # Orders. A result is worth more than its order, so excluding only the order does not hide the result.
+    _Origin((*_ORDERED, "ServiceRequest", "QuestionnaireResponse"), "basedOn", ("ServiceRequest",), _ONLY_VISIT),
+    _Origin(("RiskAssessment", "DeviceUseStatement"), "basedOn", ("ServiceRequest",), _ONLY_VISIT),
+    _Origin(_ORDERED, "request", ("ServiceRequest",), _ONLY_VISIT),  # Also that of a contained specimen.
+    _Origin(("Observation", "DiagnosticReport"), "basedOn", ("MedicationRequest",), _ONLY_VISIT),
+    _Origin(("Task",), "focus", _REQUESTS),
+    _Origin(("Task",), "basedOn", _REQUESTS),
+    _Origin(("Communication",), "basedOn", ("CommunicationRequest",)),
+    # Steps and results
+    _Origin(("Observation", "Procedure", "Media", "QuestionnaireResponse"), "partOf", ("Procedure",)),
+    _Origin(("Observation", "Procedure"), "partOf", (*_DOSES, "Immunization", "ImagingStudy"), _ONLY_VISIT),
+    _Origin(("Procedure", "Media", "QuestionnaireResponse"), "partOf", ("Observation",), _ONLY_VISIT),
+    _Origin(("Observation",), "derivedFrom", ("Observation", "QuestionnaireResponse"), (Tie.WHOLE,)),
+    _Origin(("Observation",), "derivedFrom", ("DocumentReference", "ImagingStudy", "Media"), _ONLY_VISIT),
+    _Origin(("ImagingStudy",), "procedureReference", ("Procedure",)),
+    _Origin(("Specimen",), "parent", ("Specimen",)),
+    _Origin(("RiskAssessment",), "parent", ("Procedure",)),
+    _Origin(("DetectedIssue",), "implicated", (*_REQUESTS, *_DOSES), (Tie.WHOLE,)),
+    *(_Origin((kind,), "partOf", (kind,)) for kind in ("Task", "CarePlan", "Communication", "ChargeItem")),
+    # Bills
+    _Origin(("ClaimResponse",), "request", ("Claim",)),
+    _Origin(("ExplanationOfBenefit",), "claim", ("Claim",)),
+    _Origin(_BILLS, "prescription", ("MedicationRequest", "DeviceRequest", "VisionPrescription")),
+    _Origin(_BILLS, "procedure.procedureReference", ("Procedure",), _ONLY_VISIT),
+    _Origin(("ChargeItem",), "service", _SERVICES),
+    _Origin(("Invoice",), "lineItem.chargeItemReference", ("ChargeItem",)),
+    _Origin(("CoverageEligibilityResponse",), "request", ("CoverageEligibilityRequest",)),
+)
+"""Only the first row that gives a record a WHOLE does so: a dose goes with its prescription, whatever it was part of.
+
+R4's other references name a reason, evidence, a predecessor or a standing plan. Both of their ends stand on their own.
+"""
+_ORIGINS_OF = {kind: [one for one in _ORIGINS if kind in one.kinds] for row in _ORIGINS for kind in row.kinds}
+LISTED_PARTS = {
+    **{("Procedure", kind): "report" for kind in ("DiagnosticReport", *LETTERS)},
+    ("CarePlan", "Goal"): "goal",
+}
+"""The elements that list parts which inherit no labels, by the types of the whole and of the part."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +125,7 @@ class RecordTies:
         named = (x for one in visit_references(resource) for x in [*links_in(one, "")] or [Link(None, UNKNOWN)])
         visits = [(Tie.VISIT, Link("Encounter", one.name)) for one in named if one.kind in (None, "Encounter")]
         others = [one for link in item.derived(links) for one in _ties(item, link)]
+        others += _origins(kind, [link for _, link in others])
         found = dict.fromkeys((*visits, *(one for one in others if one[0] is not Tie.ORDER or not visits)))
         is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
         names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
@@ -79,8 +144,22 @@ def _ties(item: ExtractedResource, link: Link) -> Iterator[tuple[Tie, Link]]:
         yield Tie.SUBJECT, link
     elif link.kind != "Encounter":
         yield Tie.USE, link
-    if kind in _ORDERED and link.element in ("basedOn", "request") and link.kind in (None, "ServiceRequest"):
-        yield Tie.ORDER, Link("ServiceRequest", link.name)
+
+
+def _origins(kind: str, references: Sequence[Link]) -> Iterator[tuple[Tie, Link]]:
+    """Yield a record's ties by `_ORIGINS`. A reference that gives no type gets one for each possible type."""
+    has_whole = False
+    for row in _ORIGINS_OF.get(kind, ()) if references else ():
+        named = (one for one in references if one.element == row.path.rpartition(".")[2])
+        if found := [Link(target, one.name) for one in named for target in row.targets if one.kind in (None, target)]:
+            yield from ((tie, one) for tie in row.ties for one in found if tie is Tie.ORDER or not has_whole)
+            has_whole |= Tie.WHOLE in row.ties
+
+
+def tying_elements(kind: str) -> list[str]:
+    """Return the top-level elements that `_ORIGINS` and `LISTED_PARTS` name for a type."""
+    listing = (element for (whole, _), element in LISTED_PARTS.items() if whole == kind)
+    return [*(row.path.partition(".")[0] for row in _ORIGINS_OF.get(kind, ())), *listing]
 
 
 def _is_submission_set(item: ExtractedResource) -> bool:
@@ -89,6 +168,8 @@ def _is_submission_set(item: ExtractedResource) -> bool:
 
 def may_have_part(whole: str, part: str) -> bool:
     """Return whether a record of the type `part` can exist only for one of the type `whole` that refers to it."""
+    if (whole, part) in LISTED_PARTS:
+        return True
     if part in ("Condition", "Procedure"):
         return whole == "Encounter"
     return part != "Encounter" and bool(steps_from_referrer(whole, part, is_wide=False))
@@ -101,13 +182,15 @@ def may_follow(whole: str, other: str) -> bool:
     return other in _DESCRIBING or (whole in LETTERS and other in (*LETTERS, "List"))
 
 
-def may_fulfil(order: str, other: str) -> bool:
-    """Return whether a record of the type `other` can take its visit from one of the type `order`."""
-    return order == "ServiceRequest" and other in _ORDERED
+def possible_ties(origin: str, other: str) -> set[Tie]:
+    """Return the ways in which a record of the type `other` can stem from one of the type `origin`."""
+    return {tie for row in _ORIGINS_OF.get(other, ()) if origin in row.targets for tie in row.ties}
 
 
 def _is_part(whole: RecordTies, link: Link, part: RecordTies) -> bool:
     """A value that is computed from a result, or comments on it, does not make that result its part."""
+    if element := LISTED_PARTS.get((whole.kind, part.kind)):
+        return link.element == element
     is_listed = link.element in ("result", "hasMember") if part.kind == "Observation" else link.element != "focus"
     return is_listed and not part.is_lasting and may_have_part(whole.kind, part.kind)
 
@@ -135,6 +218,14 @@ class ChartGraph:
                 reached += (target for target in targets if target not in reached)
         return [*found]
 
+    def orders(self, place: int) -> list[int]:
+        """Return the records whose visit counts for one that names none: its orders, their orders, and so on."""
+        reached = [place]
+        for one in reached:  # The list grows while we go through it.
+            for link in self.records[one].targets(Tie.ORDER):
+                reached += (target for target in self._resolve(link) if target not in reached)
+        return reached[1:]
+
     def is_corrected(self, place: int) -> bool:
         """Return whether a correction has taken a record, or one of its `visits`, out of a hidden visit."""
         visits = (one for name in self.visits(place) for one in self._resolve(Link("Encounter", name)))
@@ -152,15 +243,15 @@ class ChartGraph:
         marks = [set() if self.records[one].kind == "Encounter" else set(by_name(one)) for one in places]
         independent = {*places}.difference(*parts.values())
         _spread(marks, parts, followers, independent)
-        for place, record in enumerate(self.records):
-            orders = (one for link in record.targets(Tie.ORDER) for one in self._resolve(link))
-            marks[place].update(by_visit(place), *map(by_visit, orders))
+        for place in places:
+            marks[place].update(by_visit(place), *map(by_visit, self.orders(place)))
         _spread(marks, parts, followers, independent.union(x for x in places if self.records[x].targets(Tie.VISIT)))
         return marks
 
     def _edges(self) -> tuple[Mapping[int, list[int]], Mapping[int, list[int]]]:
         """Return each record's parts, and the records that are hidden with it whatever else they belong to."""
         parts, followers = defaultdict[int, list[int]](list), defaultdict[int, list[int]](list)
+        stemming = list[tuple[int, int]]()
         for earlier, current in self._current.items():
             followers[current].append(earlier)
         for place, record in enumerate(self.records):
@@ -171,6 +262,12 @@ class ChartGraph:
                     followers[place].append(target)
                 if tie is Tie.USE and place not in self._current and _is_part(record, link, self.records[target]):
                     parts[place].append(target)
+                if tie is Tie.WHOLE and target != place:
+                    stemming.append((target, place))
+        # A hidden report's result must not stay visible because it was computed from a visible one.
+        listed = {one for some in parts.values() for one in some}
+        for whole, part in [(x, y) for x, y in stemming if y not in listed and x not in parts.get(y, ())]:
+            parts[whole].append(part)
         return parts, followers
 
     def _resolve(self, link: Link) -> list[int]:
@@ -189,4 +286,5 @@ def _spread(
         in_use |= new
         waiting += new
     spread_to_heirs(marks, {whole: [one for one in some if one not in in_use] for whole, some in parts.items()})
-    spread_to_heirs(marks, followers)
+    if any(not marks[one] <= marks[follower] for one, some in followers.items() for follower in some):
+        _spread(marks, parts, followers, independent)  # The letter that replaces a part has parts of its own.

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from p2pledger.health.fhir.belonging import tying_elements
 from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.health.fhir.compartments import class_of
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
@@ -44,14 +45,14 @@ class Restricted:
 def may_lift_restriction(stored: Resource, new: Resource) -> bool:
     """Return whether an update changes anything by which a restriction could cover the record or its parts."""
     has_moved = _changes_visit(stored, new) or _drops_author(stored, new) or _months(stored) != _months(new)
-    return has_moved or _changes_class(stored, new) or any(_dropped_links(stored, new, name) for name in _LINKS)
+    return has_moved or _changes_class(stored, new) or any(_dropped_links(stored, new, name) for name in _links(stored))
 
 
 def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restricted) -> None:
     """Keep the new version and its parts under the restrictions that cover the stored one. Raises InvalidInput."""
     _keep_tags(new, codes := corrections_of(stored))  # First, so that a repeated correction is no further change.
     before, after = _months(stored), _months(new)
-    if restricted.by_visit and _changes_visit(stored, new):
+    if restricted.by_visit and (_changes_visit(stored, new) or _replaces_origin(stored, new)):
         codes.append(VISIT)
     if restricted.by_author and _drops_author(stored, new):
         codes.append(AUTHOR)
@@ -61,11 +62,21 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
     if restricted.by_class and _changes_class(stored, new) and (kept := _listed(stored, "category")):
         new["category"] = [*kept, *(one for one in _listed(new, "category") if one not in kept)]  # The first counts.
     if restricted.by_visit or restricted.by_record or VISIT in codes:
-        for name in _LINKS:
+        for name in _links(stored):
             if isinstance(stored.get(name), list):
                 _keep(new, name, _dropped_links(stored, new, name))
             elif _dropped_links(stored, new, name):
                 _keep_omitted(stored, new, [name])
+
+
+def _links(resource: Resource) -> Iterable[str]:
+    return dict.fromkeys((*_LINKS, *tying_elements(resource["resourceType"])))
+
+
+def _replaces_origin(stored: Resource, new: Resource) -> bool:
+    """Return whether a record without a visit gets another origin, in an element that cannot keep the old one too."""
+    single = (name for name in tying_elements(stored["resourceType"]) if isinstance(stored.get(name), dict))
+    return not _visits(stored) and any(new.get(name) and _dropped_links(stored, new, name) for name in single)
 
 
 def _keep_tags(new: dict[str, Any], codes: Iterable[str]) -> None:

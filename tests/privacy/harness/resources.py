@@ -26,7 +26,8 @@ _SENSITIVE_CODES = {
 _IN_CDA = {"HIV": cda.HIV_TEST, "PSY": cda.SCHIZOPHRENIA, "ETH": f'<value code="ETH" codeSystem="{cda.ACT_CODE}"/>'}
 _LISTS = ("result", "hasMember", "derivedFrom", "focus", "basedOn", "imagingStudy", "appointment", "reasonReference")
 _PATHS = {
-    **{element: f"{element}[]" for element in (*_LISTS, "target")},
+    **{element: f"{element}[]" for element in (*_LISTS, "target", "report", "authorizingPrescription")},
+    "Observation.partOf": "partOf[]",
     "media": "media[].link",
     "extension": "extension[].valueReference",
     "author": "recorder",

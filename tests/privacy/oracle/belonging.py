@@ -12,8 +12,16 @@ _PARTS = {
     "Appointment": ("appointment",),
     "Media": ("media", "derivedFrom"),
     "Medication": ("medicationReference",),
+    "DiagnosticReport": ("report",),
 }
 """The types that can exist only for other records, with the elements by which those name them."""
+_ORDERS = {
+    "ServiceRequest": ("basedOn",),
+    "MedicationRequest": ("request", "authorizingPrescription"),
+    "Procedure": ("partOf",),
+}
+_SOURCES = _ORDERS | {"ServiceRequest": (), "Observation": ("derivedFrom",)}
+"""The types that other records can exist for, with the elements by which those name them."""
 
 
 def wholes(record: Record, current: Mapping[str, Record], is_hidden: Callable[[Record], bool]) -> list[Record]:
@@ -21,6 +29,7 @@ def wholes(record: Record, current: Mapping[str, Record], is_hidden: Callable[[R
     found, reached = [], [record]
     for part in reached:
         users = [one for one in current.values() if one.links and _is_part_of(part, one)]
+        users = users or _named(part, _SOURCES, current)
         if not users:
             return []
         found += filter(is_hidden, users)
@@ -36,5 +45,9 @@ def _is_part_of(part: Record, whole: Record) -> bool:
 
 def orders(record: Record, current: Mapping[str, Record]) -> list[Record]:
     """Return the orders whose visit counts as that of a result, because it names none."""
-    names = [] if record.targets("encounter") else record.targets("basedOn")
-    return [current[one] for one in names if one in current and one.startswith("ServiceRequest/")]
+    return [] if record.targets("encounter") else _named(record, _ORDERS, current)
+
+
+def _named(record: Record, elements: Mapping[str, tuple[str, ...]], current: Mapping[str, Record]) -> list[Record]:
+    found = ((one.element, current[one.target]) for one in record.links if one.target in current)
+    return [target for element, target in found if element in elements.get(target.type, ())]

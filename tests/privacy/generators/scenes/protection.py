@@ -60,7 +60,7 @@ class _Chart:
         ]
 
     def _day(self, year: int = 2019) -> str:
-        return f"{year}-03-{next(self._days):02}"
+        return f"{year}-03-{(next(self._days) - 1) % 31 + 1:02}"
 
     def _add(self, kind: str, *links: Link, **more: object) -> Record:
         return self._stage.add(kind, self._name, None, *links, **{"day": self._day()} | more)
@@ -87,6 +87,17 @@ class _Chart:
         ward = self._add("Encounter", Link("partOf", hidden.name))
         self.of_a_ward = self._add("Observation", Link("encounter", ward.name))
         yield hidden, replace(hidden, links=())
+        for visit in (hidden, other):
+            self._treat(Link("encounter", visit.name))
+
+    def _treat(self, visit: Link) -> None:
+        """Add records that belong to a visit only by way of its prescription, operation or result."""
+        prescription = self._add("MedicationRequest", visit)
+        self._add("MedicationAdministration", Link("request", prescription.name))
+        self._add("MedicationDispense", Link("authorizingPrescription", prescription.name))
+        operation = self._add("Procedure", visit, Link("report", self._add("DiagnosticReport").name))
+        result = self._add("Observation", Link("partOf", operation.name))
+        self._add("Observation", Link("derivedFrom", result.name))
 
     def _author(self) -> Iterator[tuple[Record, Record]]:
         chart = self._name if self._stage.script.mode == "vault" else None

@@ -12,6 +12,7 @@ import pytest
 
 from p2pledger.custodian.reads.access_preview import AccessPreview
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.gateway.labels.fetcher import Fetcher
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
@@ -65,7 +66,7 @@ VISITS = [
     record(
         "Encounter/old",
         identifier=[number("19")],
-        diagnosis=diagnoses("melanoma", "asthma", "diabetes"),
+        diagnosis=[*diagnoses("melanoma", "asthma", "diabetes"), {"condition": to("Procedure/operation")}],
         appointment=[to("Appointment/booking")],
         basedOn=[to("ServiceRequest/referral")],
     ),
@@ -74,7 +75,9 @@ VISITS = [
 OF_THE_REPORT = [
     record("DiagnosticReport/report", encounter=OLD, result=[to("Observation/panel")], specimen=[to("Specimen/blood")]),
     record("Observation/panel", hasMember=[to("Observation/histology")]),
-    record("Observation/histology", specimen=to("Specimen/skin")),
+    record("Observation/histology", specimen=to("Specimen/skin"), derivedFrom=[to("Observation/potassium")]),
+    record("Observation/grade", derivedFrom=[to("Observation/histology")]),
+    record("Specimen/slide", parent=[to("Specimen/skin")]),
     record("Specimen/skin", request=[to("ServiceRequest/excision")]),
     record("ServiceRequest/excision", specimen=[to("Specimen/skin")]),
 ]
@@ -84,7 +87,31 @@ OF_THE_LETTER = [
     record("DocumentReference/correction", relatesTo=replaces("letter")),
     record("List/set", code={"coding": [{"code": "submissionset"}]}, entry=[{"item": to("DocumentReference/letter")}]),
 ]
+TAMOXIFEN, OPERATION = to("MedicationRequest/tamoxifen"), to("Procedure/operation")
+OF_THE_PRESCRIPTION = [
+    record("MedicationRequest/tamoxifen", encounter=OLD, identifier=[number("rx")]),
+    record("MedicationAdministration/dose", request=TAMOXIFEN, partOf=[to("Procedure/dressing")]),
+    record("MedicationDispense/pack", authorizingPrescription=[{"identifier": number("rx")}]),
+    record("MedicationStatement/taking", derivedFrom=[to("MedicationDispense/pack")]),
+]
+DOSE_TODAY = record("MedicationAdministration/dose-today", request=TAMOXIFEN, context=TODAY)
+OF_THE_OPERATION = [
+    record(
+        "Procedure/operation",
+        report=[to("DiagnosticReport/findings"), to("DocumentReference/note")],
+        reasonReference=[to("DiagnosticReport/screening")],
+    ),
+    record("DiagnosticReport/findings"),
+    record("DocumentReference/note"),
+    record("DocumentReference/new-note", relatesTo=replaces("note"), context={"related": [to("Media/photo")]}),
+    record("Media/photo"),
+    record("Procedure/anaesthesia", partOf=[OPERATION]),
+    record("MedicationAdministration/propofol", partOf=[to("Procedure/anaesthesia")]),
+    record("Observation/blood-loss", partOf=[OPERATION]),
+]
 OF_THE_VISIT = [
+    *OF_THE_PRESCRIPTION,
+    *OF_THE_OPERATION,
     *OF_THE_REPORT,
     *OF_THE_LETTER,
     *map(record, ("Condition/melanoma", "Appointment/booking", "ServiceRequest/referral")),
@@ -94,8 +121,17 @@ OF_THE_VISIT = [
     record("ServiceRequest/stain", encounter=OLD),
     record("DiagnosticReport/later", basedOn=[to("ServiceRequest/stain")]),
     record("Claim/both", item=[{"encounter": [TODAY, OLD]}]),
+    record("ClaimResponse/paid", request=to("Claim/both")),
+    record("ServiceRequest/passed-on", basedOn=[to("ServiceRequest/stain")]),
+    record("Observation/stained", basedOn=[to("ServiceRequest/passed-on")]),
+    record("CarePlan/aftercare", encounter=OLD, goal=[to("Goal/remission")]),
+    record("Goal/remission"),
 ]
 OTHERS = [
+    DOSE_TODAY,
+    *map(record, ("Procedure/dressing", "DiagnosticReport/screening")),
+    record("MedicationRequest/renewal", priorPrescription=TAMOXIFEN, basedOn=[to("CarePlan/aftercare")]),
+    record("Observation/score", derivedFrom=[to("Observation/histology"), to("Observation/potassium")]),
     record("Condition/asthma"),
     record("Condition/diabetes", category=[{"coding": [{"code": "problem-list-item"}]}]),
     record("Specimen/blood"),
@@ -109,6 +145,8 @@ each_exclusion = pytest.mark.parametrize(
         ("Encounter/old", [VISITS[0], *OF_THE_VISIT]),
         ("DiagnosticReport/report", OF_THE_REPORT),
         ("DocumentReference/letter", OF_THE_LETTER),
+        ("MedicationRequest/tamoxifen", [*OF_THE_PRESCRIPTION, DOSE_TODAY]),
+        ("Procedure/operation", OF_THE_OPERATION),
     ],
 )
 
@@ -136,7 +174,7 @@ async def test_on_a_fhir_server(place: Place, excluded: str, hidden: list[dict[s
     """A read by id has no other record at hand, and comes to the same result as a search."""
     place.patient("ann", *CHART)
     await grant(place, permit(deny(**data("related" if excluded.startswith("Encounter/") else "instance", excluded))))
-    answer = await place.get("Patient/ann/$everything")
+    answer = await place.get("Patient/ann/$everything?_count=100")
     assert shown(answer) - {"ann"} == {one["id"] for one in CHART if one not in hidden}
     assert IN_DOUBT not in answer.text
     for one in CHART:
@@ -150,7 +188,7 @@ async def test_in_a_vault(tmp_path: Path, excluded: str, hidden: list[dict[str, 
         await place.take(*VISITS)
         await place.take(*OF_THE_VISIT, *OTHERS)
         restrict(place, excluded)
-        answer = await place.ask("GET", "Patient/ann/$everything")
+        answer = await place.ask("GET", "Patient/ann/$everything?_count=100")
         assert shown(answer) == {one["id"] for one in CHART if one not in hidden}
         assert IN_DOUBT not in answer.text
 
@@ -163,9 +201,10 @@ async def test_a_replica_that_cannot_read_links_hides_no_less(
         await place.take(*CHART, record("AllergyIntolerance/nuts"))
         restrict(place, excluded)
         with patch.object(ChartWholes, "_read", return_value=None):
-            found = shown(await place.ask("GET", "Patient/ann/$everything"))
+            found = shown(await place.ask("GET", "Patient/ann/$everything?_count=100"))
         assert found.isdisjoint(one["id"] for one in hidden) and {"today", "nuts"} <= found
-        assert ("potassium" in found) == (excluded != "DiagnosticReport/report")  # The report could list it.
+        could_have_results = excluded in ("DiagnosticReport/report", "Procedure/operation")
+        assert ("potassium" in found) != could_have_results
 
 
 async def test_in_a_vault_whose_bundle_had_temporary_references(tmp_path: Path) -> None:
@@ -176,7 +215,10 @@ async def test_in_a_vault_whose_bundle_had_temporary_references(tmp_path: Path) 
     async with vault_place(tmp_path, 4, sample=False) as place:
         await place.custodian.take_in(text.encode(), [ANN])
         restrict(place, "Encounter/old")
-        assert shown(await place.ask("GET", "Patient/ann/$everything")) == {"today", *(one["id"] for one in OTHERS)}
+        assert shown(await place.ask("GET", "Patient/ann/$everything?_count=100")) == {
+            "today",
+            *(one["id"] for one in OTHERS),
+        }
 
 
 @pytest.mark.smoke
@@ -206,6 +248,14 @@ async def test_what_is_withheld_in_doubt_is_said_to_be_missing(place: Place, exc
         answer = await place.get(search)
         assert shown(answer) == {"clear"} and IN_DOUBT in answer.text
     assert IN_DOUBT not in (await place.get("Encounter?patient=ann")).text
+
+
+async def test_a_result_is_withheld_if_the_order_behind_its_order_cannot_be_looked_up(place: Place) -> None:
+    place.patient("ann", *CHART, observation("clear"))
+    await grant(place, permit(deny(**data("related", "Encounter/old"))))
+    named = Fetcher.named
+    with patch.object(Fetcher, "named", lambda self, key: None if key[1] == "stain" else named(self, key)):
+        assert shown(await place.get("Observation?patient=ann&_id=stained,clear")) == {"clear"}
 
 
 async def test_a_vault_says_so_too_and_refuses_a_part_that_it_has_not_listed(tmp_path: Path) -> None:

@@ -115,6 +115,10 @@ _ON_A_WARD = [
     record("ServiceRequest/order", encounter=OLD),
     record("Observation/ordered", basedOn=[to("ServiceRequest/order")]),
     record("Observation/unclear", encounter={"display": "Ward 7"}),
+    record("MedicationRequest/hidden", encounter=OLD),
+    record("MedicationRequest/renewal", encounter=TODAY),
+    record("MedicationAdministration/dose", request=to("MedicationRequest/hidden")),
+    record("MedicationDispense/pack", authorizingPrescription=[to("MedicationRequest/hidden")]),
 ]
 
 
@@ -125,6 +129,13 @@ async def _check_two_steps(write: Ask, read: Ask) -> None:
     for name in ("ServiceRequest/order", *results):
         assert (await write("PUT", name, record(name, encounter=TODAY))).status_code == 200
     assert shown(await read("Observation?patient=ann")) == {"open", "unclear"}
+    moved = {
+        "MedicationAdministration/dose": {"request": to("MedicationRequest/renewal")},
+        "MedicationDispense/pack": {},
+    }
+    for name, links in moved.items():
+        assert (await write("PUT", name, record(name, **links))).status_code == 200
+        assert not shown(await read(f"{name.partition('/')[0]}?patient=ann"))
 
 
 @pytest.mark.smoke
