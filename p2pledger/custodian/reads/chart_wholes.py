@@ -12,11 +12,12 @@ from weakref import WeakValueDictionary
 
 from cachetools import LRUCache
 
-from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, Tie, may_follow, may_have_part, possible_ties
+from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part
 from p2pledger.health.fhir.editing import parsed
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.resources import local_id
+from p2pledger.health.fhir.ties import Tie, possible_ties
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry, copies_of, encounter_name

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from p2pledger.gateway.labels.fetcher import Fetcher, Wanted
 from p2pledger.gateway.labels.found import Key, key_of
 from p2pledger.gateway.labels.referrers import ALL_REFERRERS, types_of
-from p2pledger.health.fhir.belonging import LETTERS, LISTED_PARTS, ChartGraph, RecordTies, Tie, may_have_part
+from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_have_part
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.ties import LETTERS, LISTED_PARTS, Tie
 from p2pledger.primitives.codec import Value
 from p2pledger.records.wholes import Whole
 

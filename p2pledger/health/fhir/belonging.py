@@ -10,99 +10,18 @@ Callers supply the records, and say which of them the patient has named.
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum, auto
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 from p2pledger.health.fhir.code_tables import codings
 from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
 from p2pledger.health.fhir.inheritance import Link, RecordLinks, links, links_in, spread_to_heirs, steps_from_referrer
 from p2pledger.health.fhir.origins import UNKNOWN, visit_references
 from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.ties import LETTERS, LISTED_PARTS, Tie, origin_ties
 
 M = TypeVar("M")
-LETTERS = frozenset({"DocumentReference", "Composition"})
 _DESCRIBING = {"Provenance": "target", "DocumentManifest": "content", "AppointmentResponse": "appointment"}
 """The types that only describe other records, each with the element that names those."""
-
-
-class Tie(Enum):
-    """What the target of a reference is to the record that has it."""
-
-    VISIT = auto()
-    """Its visit, or the stay that a visit is part of."""
-    ORDER = auto()
-    """The order that it fulfils or the event that it stems from, whose visit counts because the record names none."""
-    WHOLE = auto()
-    """What it exists for unless a record lists it as a part, as a dose exists for its prescription."""
-    VERSION = auto()
-    """The letter that it replaces, transforms, signs or adds to."""
-    SUBJECT = auto()
-    """What it describes, as a SubmissionSet describes a letter."""
-    USE = auto()
-    """Anything else. The target may be a part of the record, as a result is of its report."""
-
-
-class _Origin(NamedTuple):
-    """An element by which records of some types name what they stem from."""
-
-    kinds: tuple[str, ...]
-    path: str
-    targets: tuple[str, ...]
-    ties: tuple[Tie, ...] = (Tie.ORDER, Tie.WHOLE)
-
-
-_ORDERED = ("Observation", "DiagnosticReport", "ImagingStudy", "Specimen", "Procedure", "Media")
-_DOSES = ("MedicationAdministration", "MedicationDispense", "MedicationStatement")
-_REQUESTS = ("ServiceRequest", "MedicationRequest")
-_SERVICES = (*_ORDERED, *_DOSES, "Immunization", "SupplyDelivery")
-_BILLS = ("Claim", "ExplanationOfBenefit")
-_ONLY_VISIT = (Tie.ORDER,)
-_ORIGINS = (
-    # Medicines
-    _Origin(("MedicationAdministration",), "request", ("MedicationRequest",)),
-    _Origin(("MedicationDispense",), "authorizingPrescription", ("MedicationRequest",)),
-    _Origin(("MedicationRequest", "MedicationStatement"), "basedOn", ("MedicationRequest",)),
-    _Origin(("MedicationStatement",), "derivedFrom", ("MedicationRequest", *_DOSES), (Tie.WHOLE,)),
-    _Origin(_DOSES, "partOf", ("Procedure", *_DOSES)),
-    _Origin(("ImmunizationEvaluation",), "immunizationEvent", ("Immunization",)),
-    # Orders. A result is worth more than its order, so excluding only the order does not hide the result.
-    _Origin((*_ORDERED, "ServiceRequest", "QuestionnaireResponse"), "basedOn", ("ServiceRequest",), _ONLY_VISIT),
-    _Origin(("RiskAssessment", "DeviceUseStatement"), "basedOn", ("ServiceRequest",), _ONLY_VISIT),
-    _Origin(_ORDERED, "request", ("ServiceRequest",), _ONLY_VISIT),  # Also that of a contained specimen.
-    _Origin(("Observation", "DiagnosticReport"), "basedOn", ("MedicationRequest",), _ONLY_VISIT),
-    _Origin(("Task",), "focus", _REQUESTS),
-    _Origin(("Task",), "basedOn", _REQUESTS),
-    _Origin(("Communication",), "basedOn", ("CommunicationRequest",)),
-    # Steps and results
-    _Origin(("Observation", "Procedure", "Media", "QuestionnaireResponse"), "partOf", ("Procedure",)),
-    _Origin(("Observation", "Procedure"), "partOf", (*_DOSES, "Immunization", "ImagingStudy"), _ONLY_VISIT),
-    _Origin(("Procedure", "Media", "QuestionnaireResponse"), "partOf", ("Observation",), _ONLY_VISIT),
-    _Origin(("Observation",), "derivedFrom", ("Observation", "QuestionnaireResponse"), (Tie.WHOLE,)),
-    _Origin(("Observation",), "derivedFrom", ("DocumentReference", "ImagingStudy", "Media"), _ONLY_VISIT),
-    _Origin(("ImagingStudy",), "procedureReference", ("Procedure",)),
-    _Origin(("Specimen",), "parent", ("Specimen",)),
-    _Origin(("RiskAssessment",), "parent", ("Procedure",)),
-    _Origin(("DetectedIssue",), "implicated", (*_REQUESTS, *_DOSES), (Tie.WHOLE,)),
-    *(_Origin((kind,), "partOf", (kind,)) for kind in ("Task", "CarePlan", "Communication", "ChargeItem")),
-    # Bills
-    _Origin(("ClaimResponse",), "request", ("Claim",)),
-    _Origin(("ExplanationOfBenefit",), "claim", ("Claim",)),
-    _Origin(_BILLS, "prescription", ("MedicationRequest", "DeviceRequest", "VisionPrescription")),
-    _Origin(_BILLS, "procedure.procedureReference", ("Procedure",), _ONLY_VISIT),
-    _Origin(("ChargeItem",), "service", _SERVICES),
-    _Origin(("Invoice",), "lineItem.chargeItemReference", ("ChargeItem",)),
-    _Origin(("CoverageEligibilityResponse",), "request", ("CoverageEligibilityRequest",)),
-)
-"""Only the first row that gives a record a WHOLE does so: a dose goes with its prescription, whatever it was part of.
-
-R4's other references name a reason, evidence, a predecessor or a standing plan. Both of their ends stand on their own.
-"""
-_ORIGINS_OF = {kind: [one for one in _ORIGINS if kind in one.kinds] for row in _ORIGINS for kind in row.kinds}
-LISTED_PARTS = {
-    **{("Procedure", kind): "report" for kind in ("DiagnosticReport", *LETTERS)},
-    ("CarePlan", "Goal"): "goal",
-}
-"""The elements that list parts which inherit no labels, by the types of the whole and of the part."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +44,7 @@ class RecordTies:
         named = (x for one in visit_references(resource) for x in [*links_in(one, "")] or [Link(None, UNKNOWN)])
         visits = [(Tie.VISIT, Link("Encounter", one.name)) for one in named if one.kind in (None, "Encounter")]
         others = [one for link in item.derived(links) for one in _ties(item, link)]
-        others += _origins(kind, [link for _, link in others])
+        others += origin_ties(kind, [link for _, link in others])
         found = dict.fromkeys((*visits, *(one for one in others if one[0] is not Tie.ORDER or not visits)))
         is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
         names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
@@ -146,22 +65,6 @@ def _ties(item: ExtractedResource, link: Link) -> Iterator[tuple[Tie, Link]]:
         yield Tie.USE, link
 
 
-def _origins(kind: str, references: Sequence[Link]) -> Iterator[tuple[Tie, Link]]:
-    """Yield a record's ties by `_ORIGINS`. A reference that gives no type gets one for each possible type."""
-    has_whole = False
-    for row in _ORIGINS_OF.get(kind, ()) if references else ():
-        named = (one for one in references if one.element == row.path.rpartition(".")[2])
-        if found := [Link(target, one.name) for one in named for target in row.targets if one.kind in (None, target)]:
-            yield from ((tie, one) for tie in row.ties for one in found if tie is Tie.ORDER or not has_whole)
-            has_whole |= Tie.WHOLE in row.ties
-
-
-def tying_elements(kind: str) -> list[str]:
-    """Return the top-level elements that `_ORIGINS` and `LISTED_PARTS` name for a type."""
-    listing = (element for (whole, _), element in LISTED_PARTS.items() if whole == kind)
-    return [*(row.path.partition(".")[0] for row in _ORIGINS_OF.get(kind, ())), *listing]
-
-
 def _is_submission_set(item: ExtractedResource) -> bool:
     return item.resource_type == "List" and any(x == "submissionset" for _, x in codings(item.resource.get("code")))
 
@@ -180,11 +83,6 @@ def may_follow(whole: str, other: str) -> bool:
     if other == "AppointmentResponse":
         return whole == "Appointment"
     return other in _DESCRIBING or (whole in LETTERS and other in (*LETTERS, "List"))
-
-
-def possible_ties(origin: str, other: str) -> set[Tie]:
-    """Return the ways in which a record of the type `other` can stem from one of the type `origin`."""
-    return {tie for row in _ORIGINS_OF.get(other, ()) if origin in row.targets for tie in row.ties}
 
 
 def _is_part(whole: RecordTies, link: Link, part: RecordTies) -> bool:

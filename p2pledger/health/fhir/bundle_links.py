@@ -10,14 +10,12 @@ from p2pledger.health.fhir.attachments import file_addresses
 from p2pledger.health.fhir.identity import name_of
 from p2pledger.health.fhir.resources import local_id, objects_in
 from p2pledger.health.fhir.spans import ExtractedResource, Resource
+from p2pledger.health.fhir.ties import TIED_TYPES
 from p2pledger.primitives.crypto import sha256
 
 SERVED_TYPES = frozenset({"Medication", "Device", "Observation", "Binary"})
 """The types that a summary looks up, and files. Readers are told of no other links."""
-_TARGET_TYPES = SERVED_TYPES.union(
-    ("Encounter", "EpisodeOfCare", "Location", "Condition", "Procedure", "Appointment", "ServiceRequest", "Specimen"),
-    ("ImagingStudy", "Media", "DocumentReference", "Composition"),
-)
+_TARGET_TYPES = SERVED_TYPES.union(("Encounter", "EpisodeOfCare", "Location", "Condition", "Appointment"), TIED_TYPES)
 """The custodian follows the others to label a stay, and to hide what belongs to a visit."""
 _LINKS_MAX, _ADDRESS_MAX = 200, 128
 """These keep a manifest small."""

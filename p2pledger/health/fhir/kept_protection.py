@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from p2pledger.health.fhir.belonging import tying_elements
 from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.health.fhir.compartments import class_of
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
@@ -16,6 +15,7 @@ from p2pledger.health.fhir.origins import author_references, visit_references
 from p2pledger.health.fhir.resources import objects_in
 from p2pledger.health.fhir.sensitivity import LABELS, coding_of, explicit_marks, marks
 from p2pledger.health.fhir.spans import Resource
+from p2pledger.health.fhir.ties import tying_elements
 from p2pledger.primitives.errors import InvalidInput, Rejected
 
 _VISITS = ("Encounter", "EpisodeOfCare")
