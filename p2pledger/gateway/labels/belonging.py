@@ -62,6 +62,8 @@ class BelongingLookup:
         graph = ChartGraph(ties, {x: y for x, y in latest if x != y})
         if self._without_visit:
             self._incomplete.update(x for x in range(len(ties)) if self._without_visit.intersection(graph.orders(x)))
+        if self._incomplete:  # A source passes on only visits, and any failed lookup could have led to one.
+            self._incomplete.update(x for x in range(len(ties)) if graph.sources(x))
         return Surroundings(graph, frozenset(self._incomplete))
 
     def _needs(self, place: int, only_visits: bool) -> Iterator[_Need]:
@@ -73,7 +75,7 @@ class BelongingLookup:
         itself = [] if (record.kind, record.id) in self._current else [Link(record.kind, record.id)]
         # A record that names its own visit can be hidden as a part only with an excluded record.
         may_be_part = self._hidden.records or not record.targets(Tie.VISIT)
-        wholes = record.targets(Tie.WHOLE) if may_be_part else []
+        wholes = record.targets(Tie.WHOLE, Tie.SOURCE) if may_be_part else []
         for link in (*itself, *wholes, *record.targets(Tie.VERSION, Tie.SUBJECT)):
             yield from (_Need(place, kind, link) for kind in types_of(link))
         for kind in ALL_REFERRERS.get(record.kind, ()):

@@ -20,6 +20,7 @@ from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.ties import LETTERS, LISTED_PARTS, Tie, origin_ties
 
 M = TypeVar("M")
+_IN_PLACE_OF_VISIT = (Tie.ORDER, Tie.SOURCE)
 _DESCRIBING = {"Provenance": "target", "DocumentManifest": "content", "AppointmentResponse": "appointment"}
 """The types that only describe other records, each with the element that names those."""
 
@@ -45,7 +46,7 @@ class RecordTies:
         visits = [(Tie.VISIT, Link("Encounter", one.name)) for one in named if one.kind in (None, "Encounter")]
         others = [one for link in item.derived(links) for one in _ties(item, link)]
         others += origin_ties(kind, [link for _, link in others])
-        found = dict.fromkeys((*visits, *(one for one in others if one[0] is not Tie.ORDER or not visits)))
+        found = dict.fromkeys((*visits, *(one for one in others if not visits or one[0] not in _IN_PLACE_OF_VISIT)))
         is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
         names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
         return RecordTies(kind, str(resource.get("id")), names, (*found,), is_lasting, is_corrected)
@@ -116,6 +117,10 @@ class ChartGraph:
                 reached += (target for target in targets if target not in reached)
         return [*found]
 
+    def sources(self, place: int) -> list[int]:
+        """Return the targets of a record's SOURCE ties."""
+        return [one for link in self.records[place].targets(Tie.SOURCE) for one in self._resolve(link)]
+
     def orders(self, place: int) -> list[int]:
         """Return the records whose visit counts for one that names none: its orders, their orders, and so on."""
         reached = [place]
@@ -136,20 +141,25 @@ class ChartGraph:
 
     def hidden_with(self, by_name: Callable[[int], set[M]], by_visit: Callable[[int], set[M]]) -> list[set[M]]:
         """Return the exclusions that reach each record, given those that name it and those that name its `visits`."""
-        places, (parts, followers) = range(len(self.records)), self._edges()
+        places, (parts, followers, sourced) = range(len(self.records)), self._edges()
         # Excluding an Encounter as a single record does not exclude the visit.
         marks = [set() if self.records[one].kind == "Encounter" else set(by_name(one)) for one in places]
         independent = {*places}.difference(*parts.values())
         _spread(marks, parts, followers, independent)
-        for place in places:
-            marks[place].update(by_visit(place), *map(by_visit, self.orders(place)))
-        _spread(marks, parts, followers, independent.union(x for x in places if self.records[x].targets(Tie.VISIT)))
+        new = [(place, by_visit(one)) for place in places for one in (place, *self.orders(place))]
+        visits = {mark for _, found in new for mark in found}
+        independent.update(x for x in places if self.records[x].targets(Tie.VISIT))
+        while new:
+            for place, found in new:
+                marks[place] |= found
+            _spread(marks, parts, followers, independent)
+            new = [(place, found) for source, place in sourced if (found := (marks[source] & visits) - marks[place])]
         return marks
 
-    def _edges(self) -> tuple[Mapping[int, list[int]], Mapping[int, list[int]]]:
-        """Return each record's parts, and the records that are hidden with it whatever else they belong to."""
+    def _edges(self) -> tuple[Mapping[int, list[int]], Mapping[int, list[int]], set[tuple[int, int]]]:
+        """Return each record's parts, the records that are hidden with it in any case, and (source, record) pairs."""
         parts, followers = defaultdict[int, list[int]](list), defaultdict[int, list[int]](list)
-        stemming = list[tuple[int, int]]()
+        stemming = {tie: set[tuple[int, int]]() for tie in (Tie.WHOLE, Tie.SOURCE)}
         for earlier, current in self._current.items():
             followers[current].append(earlier)
         for place, record in enumerate(self.records):
@@ -160,13 +170,20 @@ class ChartGraph:
                     followers[place].append(target)
                 if tie is Tie.USE and place not in self._current and _is_part(record, link, self.records[target]):
                     parts[place].append(target)
-                if tie is Tie.WHOLE and target != place:
-                    stemming.append((target, place))
+                if tie in stemming and target != place:
+                    stemming[tie].add((target, place))
         # A hidden report's result must not stay visible because it was computed from a visible one.
         listed = {one for some in parts.values() for one in some}
-        for whole, part in [(x, y) for x, y in stemming if y not in listed and x not in parts.get(y, ())]:
+        listed.update(earlier for earlier, current in self._current.items() if current in listed)
+        unlisted = ((x, y) for x, y in stemming[Tie.WHOLE] if y not in listed)
+        for whole, part in [(x, y) for x, y in unlisted if x not in parts.get(self._current.get(y, y), ())]:
             parts[whole].append(part)
-        return parts, followers
+        sourced = {(x, y) for x, y in stemming[Tie.SOURCE] if y not in listed}
+        # A measurement that is merely taken from a report's study does not keep that study visible.
+        owned = {x for whole, some in parts.items() for x in some if (x, whole) not in sourced}
+        for source, place in sourced:
+            parts[place] = [x for x in parts[place] if x != source or x not in owned]
+        return parts, followers, sourced
 
     def _resolve(self, link: Link) -> list[int]:
         return [one for one in self._places.get(link.name, ()) if link.kind in (None, self.records[one].kind)]

@@ -16,6 +16,8 @@ class Tie(Enum):
     """Its visit, or the stay that a visit is part of."""
     ORDER = auto()
     """The order that it fulfils or the event that it stems from, whose visit counts because the record names none."""
+    SOURCE = auto()
+    """What takes it along into a hidden visit, if it names no visit and no record lists it as a part."""
     WHOLE = auto()
     """What it exists for unless a record lists it as a part, as a dose exists for its prescription."""
     VERSION = auto()
@@ -40,7 +42,7 @@ _DOSES = ("MedicationAdministration", "MedicationDispense", "MedicationStatement
 _REQUESTS = ("ServiceRequest", "MedicationRequest")
 _SERVICES = (*_ORDERED, *_DOSES, "Immunization", "SupplyDelivery")
 _BILLS = ("Claim", "ExplanationOfBenefit")
-_ONLY_VISIT = (Tie.ORDER,)
+_ONLY_VISIT, _VISIT_OR_PART = (Tie.ORDER,), (Tie.ORDER, Tie.SOURCE)
 _ORIGINS = (
     # Medicines
     _Origin(("MedicationAdministration",), "request", ("MedicationRequest",)),
@@ -53,16 +55,16 @@ _ORIGINS = (
     _Origin((*_ORDERED, "ServiceRequest", "QuestionnaireResponse"), "basedOn", ("ServiceRequest",), _ONLY_VISIT),
     _Origin(("RiskAssessment", "DeviceUseStatement"), "basedOn", ("ServiceRequest",), _ONLY_VISIT),
     _Origin(_ORDERED, "request", ("ServiceRequest",), _ONLY_VISIT),  # Also that of a contained specimen.
-    _Origin(("Observation", "DiagnosticReport"), "basedOn", ("MedicationRequest",), _ONLY_VISIT),
+    _Origin(("Observation", "DiagnosticReport"), "basedOn", ("MedicationRequest",), (Tie.SOURCE,)),
     _Origin(("Task",), "focus", _REQUESTS),
     _Origin(("Task",), "basedOn", _REQUESTS),
     _Origin(("Communication",), "basedOn", ("CommunicationRequest",)),
     # Steps and results
     _Origin(("Observation", "Procedure", "Media", "QuestionnaireResponse"), "partOf", ("Procedure",)),
-    _Origin(("Observation", "Procedure"), "partOf", (*_DOSES, "Immunization", "ImagingStudy"), _ONLY_VISIT),
-    _Origin(("Procedure", "Media", "QuestionnaireResponse"), "partOf", ("Observation",), _ONLY_VISIT),
+    _Origin(("Observation", "Procedure"), "partOf", (*_DOSES, "Immunization", "ImagingStudy"), _VISIT_OR_PART),
+    _Origin(("Procedure", "Media", "QuestionnaireResponse"), "partOf", ("Observation",), _VISIT_OR_PART),
     _Origin(("Observation",), "derivedFrom", ("Observation", "QuestionnaireResponse"), (Tie.WHOLE,)),
-    _Origin(("Observation",), "derivedFrom", ("DocumentReference", "ImagingStudy", "Media"), _ONLY_VISIT),
+    _Origin(("Observation",), "derivedFrom", ("DocumentReference", "ImagingStudy", "Media"), _VISIT_OR_PART),
     _Origin(("ImagingStudy",), "procedureReference", ("Procedure",)),
     _Origin(("Specimen",), "parent", ("Specimen",)),
     _Origin(("RiskAssessment",), "parent", ("Procedure",)),
@@ -72,7 +74,7 @@ _ORIGINS = (
     _Origin(("ClaimResponse",), "request", ("Claim",)),
     _Origin(("ExplanationOfBenefit",), "claim", ("Claim",)),
     _Origin(_BILLS, "prescription", ("MedicationRequest", "DeviceRequest", "VisionPrescription")),
-    _Origin(_BILLS, "procedure.procedureReference", ("Procedure",), _ONLY_VISIT),
+    _Origin(_BILLS, "procedure.procedureReference", ("Procedure",), _VISIT_OR_PART),
     _Origin(("ChargeItem",), "service", _SERVICES),
     _Origin(("Invoice",), "lineItem.chargeItemReference", ("ChargeItem",)),
     _Origin(("CoverageEligibilityResponse",), "request", ("CoverageEligibilityRequest",)),
@@ -97,7 +99,7 @@ def origin_ties(kind: str, references: Sequence[Link]) -> Iterator[tuple[Tie, Li
     for row in _ORIGINS_OF.get(kind, ()) if references else ():
         named = (one for one in references if one.element == row.path.rpartition(".")[2])
         if found := [Link(target, one.name) for one in named for target in row.targets if one.kind in (None, target)]:
-            yield from ((tie, one) for tie in row.ties for one in found if tie is Tie.ORDER or not has_whole)
+            yield from ((tie, one) for tie in row.ties for one in found if tie is not Tie.WHOLE or not has_whole)
             has_whole |= Tie.WHOLE in row.ties
 
 

@@ -126,9 +126,16 @@ OF_THE_VISIT = [
     record("Observation/stained", basedOn=[to("ServiceRequest/passed-on")]),
     record("CarePlan/aftercare", encounter=OLD, goal=[to("Goal/remission")]),
     record("Goal/remission"),
+    record("Observation/extracted", derivedFrom=[to("DocumentReference/note")]),
+    record("Observation/level", basedOn=[TAMOXIFEN]),
+    record("DiagnosticReport/scan", encounter=OLD, imagingStudy=[to("ImagingStudy/images")]),
+    record("ImagingStudy/images"),
+    record("Observation/size", derivedFrom=[to("ImagingStudy/images")]),
 ]
 OTHERS = [
     DOSE_TODAY,
+    record("DiagnosticReport/monitoring", encounter=TODAY, result=[to("Observation/liver")]),
+    record("Observation/liver", basedOn=[TAMOXIFEN]),
     *map(record, ("Procedure/dressing", "DiagnosticReport/screening")),
     record("MedicationRequest/renewal", priorPrescription=TAMOXIFEN, basedOn=[to("CarePlan/aftercare")]),
     record("Observation/score", derivedFrom=[to("Observation/histology"), to("Observation/potassium")]),
