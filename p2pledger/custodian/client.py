@@ -47,6 +47,7 @@ from p2pledger.records.wire.custodian_wire import (
     FindPerson,
     FindSharedIds,
     FindStaff,
+    FindUnretracted,
     HandleKind,
     HandlesReply,
     IdentifierReply,
@@ -501,6 +502,13 @@ class CustodianClient:
     async def find_numbered(self, pid: bytes, resource_type: str, identifiers: Sequence[str]) -> Sequence[TakenRecord]:
         """Return up to two of a patient's records that have these identifiers (`FindNumbered`)."""
         question = FindNumbered(Bytes16(pid), resource_type, tuple(identifiers))
+        return (await self.links.ask(self.address, question, TakenReply)).records
+
+    async def find_unretracted(
+        self, pid: bytes, resource_type: str, identifiers: Sequence[str]
+    ) -> Sequence[TakenRecord]:
+        """Return what `find_numbered` does, without records that are marked as errors (`FindUnretracted`)."""
+        question = FindUnretracted(Bytes16(pid), resource_type, tuple(identifiers))
         return (await self.links.ask(self.address, question, TakenReply)).records
 
     async def enrolled(self, subject: str) -> EnrolledReply:

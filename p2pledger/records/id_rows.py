@@ -91,8 +91,11 @@ def indexed_names(entry: ManifestEntry) -> list[str]:
     """Return each `Type/id` under which a record is indexed, its own first.
 
     A Patient is left out. Gateways never ask about one, and a partner must not learn who has a chart here.
+    So is an id that no two charts share by chance, except a visit's, which shows that a record is misfiled.
     """
-    if entry.fhir_id is None or is_globally_unique(entry.fhir_id) or entry.resource_type == "Patient":
+    if entry.fhir_id is None or entry.resource_type == "Patient":
+        return []
+    if is_globally_unique(entry.fhir_id) and entry.resource_type != "Encounter":
         return []
     is_file = entry.resource_type == "DocumentReference" and entry.media_type != FHIR_JSON  # It is served as both.
     kinds = [entry.resource_type, "Binary"] if is_file else [entry.resource_type]

@@ -7,7 +7,7 @@ that have arrived since.
 import json
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import TypeVar
 
 import structlog
@@ -57,6 +57,14 @@ class RecordIds:
         marks, listed = {mark(name, request.question.pid) for name in held}, uses.keys() & request.listed
         own = {x for x in listed if uses[x].chart in marks or (x in held and uses[x].are_copies)}
         return SharedIdsReply(tuple(sorted(uses.keys() - own)))
+
+    def outside_of(self, charts: Collection[bytes], kind: str, ids: Collection[str]) -> set[str]:
+        """Return the ids that just one chart has, and none of these. Raises Unavailable, StoreError or Rejected."""
+        if self._is_building:
+            raise Unavailable("the ids of the vault's records are still being indexed")
+        uses = self._uses([f"{kind}/{one}" for one in ids])
+        others = (x for x, use in uses.items() if use.chart not in (VARIOUS, *(mark(x, pid) for pid in charts)))
+        return {one.removeprefix(f"{kind}/") for one in others}
 
     async def follow_always(self) -> None:
         """Build the index and keep it up to date, so that lookups find little to do. Runs until cancelled."""

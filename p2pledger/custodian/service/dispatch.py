@@ -51,6 +51,7 @@ from p2pledger.custodian.staff.registration import Staff
 from p2pledger.custodian.wallet_recovery.spare_keys import SpareKeys
 from p2pledger.custodian.wallet_recovery.wallet_copies import WalletCopies
 from p2pledger.custodian.writes.intake import RecordIntake
+from p2pledger.custodian.writes.misfiled_records import MisfiledRecords
 from p2pledger.custodian.writes.numbered_records import find_numbered
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
@@ -232,11 +233,12 @@ class CustodianDispatcher:
         self.patients = PatientRegistry(tables, ledger, custodian)
         label_files = LabelFiles(labels, tables, tables.local)
         self._lists = ChartLists(ledger, vault, self._cards, custodian)
+        self.record_ids = RecordIds(tables, vault, self._lists)
+        misfiled = MisfiledRecords(vault, tables, custodian, self.record_ids, lambda: ledger().time.now_ms())
         self._intake = RecordIntake(
-            ledger, vault, replicas, custodian, self._people, label_files, wholes=self._lists.wholes
+            ledger, vault, replicas, custodian, self._people, label_files, misfiled, wholes=self._lists.wholes
         )
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
-        self.record_ids = RecordIds(tables, vault, self._lists)
         self._readers = ReaderDirectory(ledger)
         self.filters = RecordFilters(self._readers, self._lists, AccessScopes(tables), SearchableElements(vault))
         self.fetch_for_keys: Callable[[Caller, FetchRecords], Awaitable[RecordsReply]] | None = None

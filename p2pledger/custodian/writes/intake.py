@@ -34,6 +34,7 @@ from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.patients.index import PeopleTable, Person, identifiers_in
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.writes.intake_checks import check_new_documents, check_revised_document
+from p2pledger.custodian.writes.misfiled_records import MisfiledRecords
 from p2pledger.custodian.writes.next_versions import NextVersion, NextVersions
 from p2pledger.health import state_keys
 from p2pledger.health.fhir.file_contents import part_ids, without_content
@@ -86,6 +87,7 @@ class RecordIntake:
     custodian: Custodian
     people: PeopleTable
     labels: LabelFiles
+    misfiled: MisfiledRecords
     _slots: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(AT_ONCE_MAX))
     _facts: FactCache = field(default_factory=FactCache)
     wholes: ChartWholes | None = None
@@ -185,6 +187,7 @@ class RecordIntake:
         found = _PlannedBatches([batch_id_of(part, context, patient)])
         if not self.vault.has_batch(found.batches[0]):
             check_new_documents(self.vault, patient.pid, items)
+            self.misfiled.check_new({patient.pid: items})
             judged = ChartLabeller(self.vault, context.judges, self._facts).arrival(patient.pid, items, ()).judged
             labels = context.as_stored(judged).labels
             judged = LabellingResult([*labels, labels[place]], frozenset())
@@ -209,6 +212,7 @@ class RecordIntake:
         if Lineage(chart.values()).later(earlier) is not None:
             raise Rejected(Code.E_STATE, f"record {earlier} has a newer version already")
         check_revised_document(self.vault, patient.pid, item, earlier)
+        self.misfiled.check_revised(patient.pid, item, earlier)
         source = chart[earlier.batch_id].sources.get(earlier.index, "")
         found = _PlannedBatches([batch_id], relied_on={earlier.batch_id})
         labelled = self._labelled(replace(part, sources={0: source}), patient, context, {earlier}, found)
@@ -252,7 +256,7 @@ class RecordIntake:
         return await ingest_context(ledger, self.vault, self.custodian, policy, patients, capsules, request.source)
 
     def _plan_batches(self, charts: Charts, patients: dict[str, Patient], context: IngestContext) -> _PlannedBatches:
-        found = _PlannedBatches()
+        found, arriving = _PlannedBatches(), dict[bytes, list[ExtractedResource]]()
         for name in charts.patients:
             patient = patients[name]
             comparison = ChartComparison(self.vault, patient.pid, context, knows_versions=context.tells_reasons)
@@ -268,6 +272,7 @@ class RecordIntake:
                     found.batches.append(batch_id)
                     continue
                 check_new_documents(self.vault, patient.pid, part.items)
+                arriving.setdefault(patient.pid, []).extend(part.items)
                 labelled = self._labelled(part, patient, context, comparison.replaced_by(part.items), found)
                 for number, portion in enumerate(comparison.portions(labelled)):
                     if number:
@@ -277,6 +282,7 @@ class RecordIntake:
                     found.fresh.append(prepared)
                     comparison.add(prepared.manifest)
             found.relied_on |= comparison.relied_on
+        self.misfiled.check_new(arriving)
         return found
 
     def _store(self, found: _PlannedBatches) -> None:

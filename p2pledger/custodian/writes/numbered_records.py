@@ -15,9 +15,9 @@ from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import last_versions
-from p2pledger.records.wire.custodian_wire import FindNumbered, TakenRecord, TakenReply
+from p2pledger.records.wire.custodian_wire import FindNumbered, FindUnretracted, TakenRecord, TakenReply
 
-_ELEMENTS = ("identifier", "masterIdentifier")
+_ELEMENTS = ("identifier", "masterIdentifier", "status")
 
 
 async def find_numbered(intake: RecordIntake, elements: SearchableElements, request: FindNumbered) -> TakenReply:
@@ -42,4 +42,6 @@ def _matches(vault: Vault, elements: SearchableElements, pid: bytes, request: Fi
     if len(opened) < len(records):
         raise Unavailable("a record that the condition could match is lost or damaged: run 'p2pledger vault repair'")
     numbers = {ref: {name: json.loads(one[name]) for name in _ELEMENTS if name in one} for ref, one in opened.items()}
+    if isinstance(request, FindUnretracted):
+        records = [one for one in records if numbers[one.ref].get("status") != "entered-in-error"]
     return [one for one in records if all(matches(numbers[one.ref]) for matches in search.filters)]

@@ -30,6 +30,7 @@ _LOCATIONS = HintTable("locations", _LIFETIME_S, texts_max=600_000)
 _RECENT_CHARTS = HintTable("recent charts", _LIFETIME_S, texts_max=100_000, combine=_latest_visits)
 _CHARTS_WITH_ID = HintTable("charts with id", _LIFETIME_S, texts_max=300_000, combine=_latest_visits)
 _CURRENT_CHART = HintTable("current chart", _LIFETIME_S, texts_max=100_000)
+_FILED = HintTable("filed numbers", 30 * 24 * 3600, texts_max=100_000)
 _SHARED_IDS = HintTable("shared ids", 365 * 24 * 3600, texts_max=100_000, is_constant=True)
 
 
@@ -80,6 +81,15 @@ class Locator:
         except RequestError:
             found = self.hints.own(_CHARTS_WITH_ID, keys)
         return {key[-1]: [visit.partition(" ")[2] for visit in visits] for key, visits in found.items()}
+
+    def note_filed(self, pid: bytes, kind: str, numbers: Iterable[str]) -> None:
+        """Remember for all writers in which chart a record with these identifiers was stored."""
+        self.hints.note(_FILED, {(self.source, kind, one): (pid.hex(),) for one in numbers})
+
+    async def filed_under(self, kind: str, numbers: Iterable[str]) -> set[bytes]:
+        """Return the pids under which records with these identifiers were last stored, as far as that is known."""
+        found = await self.hints.find(_FILED, [(self.source, kind, one) for one in numbers])
+        return {bytes.fromhex(pid) for (pid,) in found.values()}
 
     def note_shared(self, names: Iterable[str]) -> None:
         """Remember for all readers that several charts use each `Type/id`."""

@@ -12,14 +12,13 @@ import msgspec
 
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.writes.stored import MALFORMED
-from p2pledger.health.fhir.authorship import PATIENT_REPORTED
+from p2pledger.health.fhir.authorship import PATIENT_REPORTED, WRITER
 from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.service.http.auth.tokens import Bearer
 from p2pledger.service.http.errors import Fault, RequestError
 
-_WRITER = "urn:p2pledger:writer"
-_BY_PATIENT, _BY_STAFF = {"system": _WRITER, "code": "patient"}, {"system": _WRITER, "code": "staff"}
+_BY_PATIENT, _BY_STAFF = {"system": WRITER, "code": "patient"}, {"system": WRITER, "code": "staff"}
 _META = msgspec.json.Decoder(float_hook=msgspec.Raw)
 _NOT_HERS = Fault(
     403,
@@ -48,12 +47,12 @@ def as_written_by_patient(members: Mapping[str, msgspec.Raw]) -> dict[str, msgsp
 
 def _writers(item: ExtractedResource) -> list[object]:
     tags = values_at(item.resource, ["meta", "tag"])
-    return [one.get("code") for one in tags if isinstance(one, Mapping) and one.get("system") == _WRITER]
+    return [one.get("code") for one in tags if isinstance(one, Mapping) and one.get("system") == WRITER]
 
 
 def _with_tags(meta: object, added: list[dict[str, str]]) -> dict[str, Any]:
     """Return `meta` with these tags, and without any claim of the client about who the writer is."""
     if not isinstance(meta, dict) or not isinstance(tags := meta.get("tag", []), list):
         raise RequestError(MALFORMED)
-    kept = (one for one in tags if one not in added and not (isinstance(one, dict) and one.get("system") == _WRITER))
+    kept = (one for one in tags if one not in added and not (isinstance(one, dict) and one.get("system") == WRITER))
     return meta | {"tag": [*kept, *added]}

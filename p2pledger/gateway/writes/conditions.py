@@ -74,7 +74,7 @@ HIDDEN_MATCH = Fault(
     "The condition may match a record that you may not read, so nothing was stored. If this is one of the hospital's "
     "own systems, its operator can declare it with 'source = true'.",
 )
-_IN_ANOTHER_CHART = Fault(
+IN_ANOTHER_CHART = Fault(
     422,
     "invalid",
     "Another patient's record has this identifier. Mark that record as entered-in-error, or add the patient to the "
@@ -368,7 +368,7 @@ class Conditions:
             raise
         if found := [one for one in found if one.resource.get("status") != "entered-in-error"]:
             self.stored.note(found[:1])
-            raise RequestError(_IN_ANOTHER_CHART)
+            raise RequestError(IN_ANOTHER_CHART)
 
     def _condition(self, request: WriteRequest) -> _Condition:
         return condition_of(request, self.records.upstream.bases)

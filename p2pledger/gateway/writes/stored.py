@@ -23,6 +23,18 @@ BAD_REFERENCE = Fault(422, "not-found", "The record refers to something that doe
 ONLY_A_NUMBER = Fault(
     422, "invalid", "The record names its patient only by an identifier. Add a reference to her Patient resource."
 )
+OTHERS_NUMBER = Fault(
+    422,
+    "invalid",
+    "The identifier in the reference to the patient belongs to another patient. Correct the reference or the "
+    "identifier, or merge the two if they are one person. Nothing was stored.",
+)
+OTHERS_VISIT = Fault(
+    422,
+    "invalid",
+    "The record names a visit of another patient. Correct the patient or the visit. If both are right, as for a donor, "
+    "give this patient an Encounter that is 'partOf' that visit. Nothing was stored.",
+)
 VERSION_CONFLICT = Fault(
     412, "conflict", "The record may have changed. Read it again, and send its version in If-Match."
 )

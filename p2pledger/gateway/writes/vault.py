@@ -25,7 +25,7 @@ from p2pledger.gateway.formats.patches import Patch
 from p2pledger.gateway.labels.stays import as_stored, with_hidden_parts
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import VAULT, Interface
-from p2pledger.gateway.search.references import name_of, with_references_moved
+from p2pledger.gateway.search.references import any_of, name_of, with_references_moved
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_files import STORED_FILE
 from p2pledger.gateway.sources.vault_ids import UNNAMED_VERSION, without_chart_in_links
@@ -47,6 +47,8 @@ from p2pledger.gateway.writes.stored import (
     ETAG,
     MALFORMED,
     ONLY_A_NUMBER,
+    OTHERS_NUMBER,
+    OTHERS_VISIT,
     VERSION_CONFLICT,
     Stored,
     WriteRequest,
@@ -70,7 +72,14 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.primitives.json_text import read_members
-from p2pledger.records.wire.custodian_wire import ABOUT_ANOTHER_PERSON, BAD_PATCH, SUBMITTED_BEFORE, PatchRecord
+from p2pledger.records.wire.custodian_wire import (
+    ABOUT_ANOTHER_PERSON,
+    BAD_PATCH,
+    NUMBER_OF_ANOTHER,
+    SUBMITTED_BEFORE,
+    VISIT_OF_ANOTHER,
+    PatchRecord,
+)
 from p2pledger.service.http.auth.scopes import Permission
 from p2pledger.service.http.errors import Fault, RequestError
 
@@ -87,6 +96,12 @@ _FILTERED_SCOPE = Fault(403, "forbidden", "To update a record in a vault, a sour
 _OTHER_CUSTODIAN = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
 _OTHER_PATIENT = Fault(400, "invalid", "The record is about another patient than the one whose chart is being changed.")
 _STORED_FILE = Fault(405, "not-supported", "This document was stored as a file. Change it with 'record document'.")
+_REFUSALS = {
+    ABOUT_ANOTHER_PERSON: OTHER_PERSON,
+    NUMBER_OF_ANOTHER: OTHERS_NUMBER,
+    VISIT_OF_ANOTHER: OTHERS_VISIT,
+    SUBMITTED_BEFORE: DUPLICATE_DOCUMENT,
+}
 _log = structlog.get_logger()
 _CACHED_S, _RETRY_S = 60.0, 1.0
 _REFERENCES_MAX = 64
@@ -272,6 +287,7 @@ class VaultWriter:
             version = version_id(await self._store_version(update, pid))
             change.name = versioned(change.name, version)
         self.records.locator.note_ids(query, patient, [name_of(item)])
+        self._note_filed(query, pid, item)
         return Stored(item.resource["id"], f'W/"{version}"', has_kept_labels=has_kept_labels, chart=patient)
 
     async def _store_version(self, update: _Update, pid: bytes) -> RecordRef:
@@ -390,10 +406,17 @@ class VaultWriter:
                 taken = await self.directory.custodian.take_in(upload.bundle() if files else bundle, patients)
             except Rejected as error:
                 raise _client_error(error) from error
-        for name, owner in zip(names, owners, strict=True):
+        for name, item, owner in zip(names, items, owners, strict=True):
             self.records.locator.note_ids(query, owner, ["/".join(name)])
+            self._note_filed(query, pids[owner], item)
         tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}
         return {name: tags.get(name) for name in names}
+
+    def _note_filed(self, query: RecordQuery, pid: bytes, item: ExtractedResource) -> None:
+        """Remember the chart for `VaultConditions`. A patient's own record must not block another's result."""
+        if not query.caller.is_patient and item.resource.get("status") != "entered-in-error":
+            numbers = (any_of([one]) for one in identifiers_of(item.resource) if all(one.partition("|")))
+            self.records.locator.note_filed(pid, item.resource_type, numbers)
 
     def _relative(self, data: bytes) -> bytes:
         """Remove the gateway's address from references, because vaults are also read through other gateways."""
@@ -472,7 +495,7 @@ def _read(kind: type[T], data: bytes) -> T:
 
 def _client_error(error: Rejected) -> Exception:
     """Convert a rejection into an error without its text, which may mention other records."""
-    for detail, fault in ((ABOUT_ANOTHER_PERSON, OTHER_PERSON), (SUBMITTED_BEFORE, DUPLICATE_DOCUMENT)):
+    for detail, fault in _REFUSALS.items():
         if error.detail.endswith(detail):
             return RequestError(fault)
     if reason := error.detail.partition(BAD_PATCH)[2]:

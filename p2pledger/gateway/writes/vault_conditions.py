@@ -6,6 +6,8 @@ The vault service matches all records. As in `conditions`, only a declared sourc
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
+import structlog
+
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
@@ -20,6 +22,7 @@ from p2pledger.gateway.writes.conditions import (
     CONDITIONAL_REFERENCE,
     CONDITIONS_MAX,
     HIDDEN_MATCH,
+    IN_ANOTHER_CHART,
     NO_SEARCH,
     TOO_MANY,
     condition_of,
@@ -30,7 +33,7 @@ from p2pledger.gateway.writes.own_condition import not_met, require_met
 from p2pledger.gateway.writes.stored import MALFORMED, VERSION_CONFLICT, WriteRequest, meta_version, parse_resource
 from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.subjects import subjects_of
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.records.wire.custodian_wire import TakenRecord
 from p2pledger.service.http.errors import Fault, RequestError
 
@@ -44,6 +47,7 @@ _UNSUPPORTED = Fault(
 _NOT_UPDATABLE = Fault(
     409, "conflict", "The matching record or its merged chart has no id that you can use. Nothing was stored."
 )
+_log = structlog.get_logger()
 
 
 @dataclass(slots=True)
@@ -85,7 +89,10 @@ class VaultConditions:
         if item is not None:
             require_met(item.resource, numbers)
         if (match := await self._match(kind, numbers, patient)) is None:
-            return self._as_create(request), patient
+            request = self._as_create(request)
+            if self.query.is_source and self.query.caller.patient is None and len(numbers) == len(parameters):
+                await self._require_in_no_chart(kind, [value for _, value in numbers])
+            return request, patient
         identifier, tag, owner = match
         if request.method == "POST":
             return replace(request, identifier=identifier, match=tag), owner
@@ -140,6 +147,21 @@ class VaultConditions:
         if owner is None or found[0].resource_id is None:
             raise RequestError(_NOT_UPDATABLE)
         return found[0].resource_id, f'W/"{version_id(refs[0])}"', owner
+
+    async def _require_in_no_chart(self, kind: str, numbers: Sequence[str]) -> None:
+        """Refuse a correction of whose result this is, which would leave the result in the wrong chart too.
+
+        A vault's identifiers are encrypted, so only the chart in which a gateway has lately filed them is searched.
+        """
+        try:
+            charts = sorted(await self.records.locator.filed_under(kind, numbers))
+            found = [x for pid in charts for x in await self.directory.custodian.find_unretracted(pid, kind, numbers)]
+        except (RequestError, P2PLedgerError) as error:  # Trouble with another chart must not stop this result.
+            _log.warning("filing_not_checked", reason=str(error))
+            return
+        if found:
+            self.found += found[:1]
+            raise RequestError(IN_ANOTHER_CHART)
 
     async def _merged_patient(self, pid: bytes) -> str | None:
         """Return the id of a merged chart, unless it has none of its own or the token is limited to another."""

@@ -29,7 +29,7 @@ class PatientIdentity:
     @staticmethod
     def of_patient(data: bytes) -> "PatientIdentity":
         """Read a Patient resource."""
-        return PatientIdentity._of_resource(json.loads(data))
+        return PatientIdentity.of_resource(json.loads(data))
 
     @staticmethod
     def of_fhir_document(bundle: Any) -> "PatientIdentity | None":
@@ -41,10 +41,16 @@ class PatientIdentity:
         if not isinstance(subject, dict) or not isinstance(address := subject.get("reference"), str):
             return None
         named = (one for url, one in entries if address == url or local_id(address) == one.get("id"))
-        return next((PatientIdentity._of_resource(one) for one in named if one.get("resourceType") == "Patient"), None)
+        return next((PatientIdentity.of_resource(one) for one in named if one.get("resourceType") == "Patient"), None)
 
     @staticmethod
-    def _of_resource(patient: Mapping[str, Any]) -> "PatientIdentity":
+    def of_numbers(numbers: Sequence[Identifier]) -> "PatientIdentity":
+        """Describe a patient of whom only these identifiers are known."""
+        return PatientIdentity(_comparable([*numbers]))
+
+    @staticmethod
+    def of_resource(patient: Mapping[str, Any]) -> "PatientIdentity":
+        """Read a parsed Patient resource."""
         found = (one for one, element in objects_in(patient.get("identifier")) if not element)
         pairs = ((one.get("system"), one.get("value")) for one in found)
         named = [(system, value) for system, value in pairs if isinstance(system, str) and isinstance(value, str)]

@@ -105,6 +105,15 @@ def subjects_of(resource: Resource, full_url: str | None = None) -> Subjects:
     return _about(resource, resource, server_of(full_url or ""))
 
 
+def subject_numbers(resource: Resource) -> frozenset[tuple[str, str]]:
+    """Return the identifiers, as (system, value), in a record's references to its patient."""
+    kind, place = str(resource.get("resourceType")), _Place(resource, "")
+    values = (one for path in ABOUT.get(kind, USUALLY) for one in _at(resource, path.split(".")))
+    patients = (x for x in values if any(is_patient or kind not in _MIXED for _, is_patient in _names(x, place)))
+    numbers = (name.partition("|") for one in patients if isinstance(one, dict) for name in _identifiers(one))
+    return frozenset((system, value) for system, _, value in numbers if system and value)
+
+
 def subjects_inside(resource: Resource, full_url: str | None = None) -> Iterator[Subjects]:
     """Yield the subjects of each resource contained in a record."""
     for container, inner in _inner(resource):

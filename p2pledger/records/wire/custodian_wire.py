@@ -128,6 +128,8 @@ class ListIdentifiers(Record, frozen=True, tag=60):
 
 
 ABOUT_ANOTHER_PERSON = "a document gives another identifier or date of birth than its patient's chart"
+NUMBER_OF_ANOTHER = "a record gives the identifier of another patient"
+VISIT_OF_ANOTHER = "a record names a visit of another patient"
 BAD_PATCH = "the patch cannot be applied: "
 SUBMITTED_BEFORE = "the chart has a document with this masterIdentifier already"
 """The details of E_FHIR_INVALID that a gateway recognises."""
@@ -303,6 +305,10 @@ class FindNumbered(Record, frozen=True, tag=472):
     resource_type: Name
     identifiers: Annotated[tuple[str, ...], Meta(min_length=1)]
     """Values of the search parameter `identifier`, which must all match."""
+
+
+class FindUnretracted(FindNumbered, frozen=True, tag=474):
+    """Like FindNumbered, without the records that are marked entered-in-error. Reply: TakenReply."""
 
 
 class ListChanged(Record, frozen=True, tag=200):
@@ -489,6 +495,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | CorrectRecord
     | PatchRecord
     | FindNumbered
+    | FindUnretracted
     | ListChanged
     | ListVersions
     | ListCosigned
