@@ -234,7 +234,7 @@ class CustodianDispatcher:
         label_files = LabelFiles(labels, tables, tables.local)
         self._lists = ChartLists(ledger, vault, self._cards, custodian)
         self.record_ids = RecordIds(tables, vault, self._lists)
-        misfiled = MisfiledRecords(vault, tables, custodian, self.record_ids, lambda: ledger().time.now_ms())
+        misfiled = MisfiledRecords(vault, tables, custodian, self.record_ids, ledger)
         self._intake = RecordIntake(
             ledger, vault, replicas, custodian, self._people, label_files, misfiled, wholes=self._lists.wholes
         )

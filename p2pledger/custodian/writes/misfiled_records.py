@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 import structlog
 
+from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.cda_patients import stored_records
 from p2pledger.custodian.patients.details import is_placeholder
 from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
@@ -40,7 +41,7 @@ class MisfiledRecords:
     tables: Tables
     custodian: Custodian
     ids: RecordIds
-    now_ms: Callable[[], int]
+    ledger: Callable[[], LedgerClient]
 
     def check_new(self, arriving: _Arriving) -> None:
         """Check new records, except a patient's own, because a refusal would tell her who else is a patient."""
@@ -78,7 +79,8 @@ class MisfiledRecords:
         if not (foreign := self._others_visits(charts, visits, arriving)):
             return None
         births += [str(one.get("birthDate")) for one in self._records(charts, "Patient", arriving)]
-        is_misfiled = any(one.visit in foreign and not one.is_of_newborn(births, self.now_ms()) for one in filings)
+        now_ms = self.ledger().time.now_ms()
+        is_misfiled = any(one.visit in foreign and not one.is_of_newborn(births, now_ms) for one in filings)
         return VISIT_OF_ANOTHER if is_misfiled else None
 
     def _is_others_number(self, charts: Sequence[bytes], number: tuple[str, str], arriving: _Arriving) -> bool:

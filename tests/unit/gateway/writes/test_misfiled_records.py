@@ -51,7 +51,7 @@ def by_number(name):
     return {"encounter": {"identifier": number(name, "urn:visit")}}
 
 
-HIS, DONATION, HERS = (one * 32 for one in "abc")
+HIS, DONATION, HERS = (one * 16 for one in ("a1", "b2", "c3"))
 OF_BEN = [
     patient("ben", number("2"), number("3"), number("4", use="old"), number("5", "urn:insurer")),
     *(stay(one) for one in (HIS, DONATION, "7")),
