@@ -38,9 +38,10 @@ class Filing:
         return Filing(resource, numbers - subject_numbers(earlier), None if visit == _own_visit(earlier) else visit)
 
     def is_of_newborn(self, birth_dates: Iterable[str], now_ms: int) -> bool:
-        """Return whether the patient is a newborn now, or was one on a day that the record states."""
-        texts = (text for one, _ in objects_in(self.resource) for text in one.values() if isinstance(text, str))
-        days = [date(1970, 1, 1) + timedelta(milliseconds=now_ms), *_days(texts)]
+        """Return whether the patient is a newborn now, or was one on the last past day that the record states."""
+        content, today = {**self.resource, "meta": None}, date(1970, 1, 1) + timedelta(milliseconds=now_ms)
+        texts = (text for one, _ in objects_in(content) for text in one.values() if isinstance(text, str))
+        days = today, max((one for one in _days(texts) if one <= today), default=today)
         return any(abs(day - born) <= _NEWBORN for born in _days(birth_dates) for day in days)
 
 

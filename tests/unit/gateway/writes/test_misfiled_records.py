@@ -75,6 +75,8 @@ async def check_refused(ask, *more, chart=""):
         ):
             answer = await ask(*request)
             assert (answer.status_code, "another patient" in answer.text) == (422, True), (request, answer.text)
+    of_adult = finding("x", "1980-03-14", effectiveDateTime="2001-01-01", **in_visit(HIS))
+    assert (await ask("POST", "Observation", of_adult)).status_code == 422
     result = "POST", "Observation", finding("x", encounter=to("urn:uuid:0"))
     for owner, status in ((BEN, 422), (ANN, 200)):
         assert (
