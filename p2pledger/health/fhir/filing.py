@@ -7,14 +7,16 @@ import re
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import date, timedelta
 
+from p2pledger.health.fhir.dates import instants
 from p2pledger.health.fhir.inheritance import links_in
 from p2pledger.health.fhir.resources import objects_in
 from p2pledger.health.fhir.spans import Resource
 from p2pledger.health.fhir.subjects import subject_numbers
+from p2pledger.primitives.durations import DAY_MS
+from p2pledger.primitives.errors import InvalidInput
 
-_NEWBORN = timedelta(days=90)
+_NEWBORN_DAYS = 90
 """How long after a birth the child's records may name the mother's stay. This allows for late results."""
 _DAY = re.compile(r"\d{4}-\d\d-\d\d")
 
@@ -39,10 +41,10 @@ class Filing:
 
     def is_of_newborn(self, birth_dates: Iterable[str], now_ms: int) -> bool:
         """Return whether the patient is a newborn now, or was one on the last past day that the record states."""
-        content, today = {**self.resource, "meta": None}, date(1970, 1, 1) + timedelta(milliseconds=now_ms)
+        content, today = {**self.resource, "meta": None}, now_ms // DAY_MS
         texts = (text for one, _ in objects_in(content) for text in one.values() if isinstance(text, str))
         days = today, max((one for one in _days(texts) if one <= today), default=today)
-        return any(abs(day - born) <= _NEWBORN for born in _days(birth_dates) for day in days)
+        return any(abs(day - born) <= _NEWBORN_DAYS for born in _days(birth_dates) for day in days)
 
 
 def enclosing_stays(visits: Iterable[Resource]) -> set[str]:
@@ -63,9 +65,10 @@ def _own_visit(resource: Resource) -> str | None:
     return names.pop() if len(names) == 1 else None
 
 
-def _days(texts: Iterable[str]) -> list[date]:
-    days = list[date]()
+def _days(texts: Iterable[str]) -> list[int]:
+    """Return the days since 1970 of the texts that start with a valid date."""
+    days = list[int]()
     for found in filter(None, map(_DAY.match, texts)):
-        with suppress(ValueError):
-            days.append(date.fromisoformat(found[0]))
+        with suppress(InvalidInput):
+            days.append(instants(found[0], "date")[0] // DAY_MS)
     return days
