@@ -3,7 +3,7 @@
 Only the patient and the custodian know this mapping. The custodian writes its part with `p2pledger consent names`. The
 file is JSON and contains no secrets:
 
-    {"format": "p2pledger/names/1",
+    {"format": "p2pledger/names/1", "pid": "<pid>",
      "actors": {"Practitioner/7": "<did>", "Organization/1": "<id>", "Group/er": "<handle>"},
      "handles": {"label/PSY": "…", "class/allergy": "…", "record/Observation/9": ["…", "…"],
                  "author/Practitioner/7": "…", "encounter/Encounter/3": "…"}}
@@ -67,6 +67,8 @@ class Names:
     """Further handles for keys that have more than one, such as a record that was ingested several times."""
     lasting: tuple[MultiMonthRecord, ...] = ()
     """The records that span more than one month."""
+    pid: bytes | None = None
+    """The patient in whose chart the handles have a meaning. Files of releases up to 0.4.0 do not say."""
 
     def actor(self, named: NamedReference) -> bytes:
         """Return the on-chain id for an actor's FHIR reference.
@@ -109,7 +111,8 @@ class Names:
         actors = {name: value.hex() for name, value in sorted(self.actors.items())}
         handles: dict[str, Any] = {name: value.hex() for name, value in sorted(self.handles.items())}
         handles |= {name: [handles[name], *(one.hex() for one in more)] for name, more in self.others.items() if more}
-        document: dict[str, Any] = {"format": _FORMAT, "actors": actors, "handles": handles}
+        owner = {} if self.pid is None else {"pid": self.pid.hex()}
+        document: dict[str, Any] = {"format": _FORMAT, **owner, "actors": actors, "handles": handles}
         if self.lasting:
             document["lasting"] = [one.written() for one in self.lasting]
         return json.dumps(document, indent=1) + "\n"
@@ -126,12 +129,15 @@ class Names:
         for name, found in actors.items():
             if len(found) > 1:
                 raise InvalidInput(f"names file: actors {name!r} lists {len(found)} readers; it must list one")
-        lasting = parts.get("lasting", [])
+        lasting, pid = parts.get("lasting", []), parts.get("pid")
+        if pid is not None and not _is_id(pid):
+            raise InvalidInput("names file: pid is not 32 hexadecimal digits")
         return Names(
             {name: found[0] for name, found in actors.items()},
             {name: found[0] for name, found in handles.items()},
             {name: found[1:] for name, found in handles.items() if len(found) > 1},
             tuple(map(MultiMonthRecord.read, lasting if isinstance(lasting, list) else [lasting])),
+            None if pid is None else bytes.fromhex(pid),
         )
 
 
@@ -167,7 +173,7 @@ def names_of(
     found |= {SEVERAL + name: found[name] for name in _of_several_servers(manifests) & found.keys()}
     found[LASTING] = [handle("author", LASTING)]
     others = {name: tuple(more) for name, (_, *more) in found.items() if more}
-    return Names({}, {name: first for name, (first, *_) in found.items()}, others, tuple(lasting))
+    return Names({}, {name: first for name, (first, *_) in found.items()}, others, tuple(lasting), pid)
 
 
 def with_files(names: Names, custodian: Custodian, manifests: Sequence[Manifest], files: AttachedFiles) -> Names:
@@ -275,9 +281,13 @@ def _handles_in(parts: Mapping[str, Any], name: str) -> dict[str, tuple[bytes, .
         raise InvalidInput(f"names file: {name} is not an object")
     found = {key: value if isinstance(value, list) else [value] for key, value in values.items()}
     for key, some in found.items():
-        if not some or not all(isinstance(one, str) and re.fullmatch(r"[0-9a-f]{32}", one) for one in some):
+        if not some or not all(map(_is_id, some)):
             raise InvalidInput(f"names file: {name} {key!r} is not 32 hexadecimal digits")
     return {key: tuple(map(bytes.fromhex, some)) for key, some in found.items()}
+
+
+def _is_id(value: object) -> bool:
+    return isinstance(value, str) and re.fullmatch(r"[0-9a-f]{32}", value) is not None
 
 
 def _unnamed(element: str, name: str) -> Rejected:

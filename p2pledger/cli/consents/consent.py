@@ -29,6 +29,7 @@ from p2pledger.cli.consents.consent_options import (
     period_of,
     purpose_of,
     read_condition,
+    read_names,
 )
 from p2pledger.cli.consents.display import end_of, entry_fields, with_condition
 from p2pledger.cli.consents.granting import SET_ASIDE, confirmed_grant, submit_grant
@@ -202,8 +203,9 @@ def grant(
     patient = grantor_of(owner, pid, capacity, connection.at)
     kind, reader = actor_of(connection, actor)
     period = period_of(connection, connection.time_ms(owner.signing), from_ms, until_ms, span_ms)
-    opened = labels_of(labels, names_file, "--label", is_denied=False) if labels or nothing_sensitive else None
-    excluded = labels_of(denied, names_file, "--except-label", is_denied=True)
+    names = read_names(names_file, patient.did)
+    opened = labels_of(labels, names, "--label", is_denied=False) if labels or nothing_sensitive else None
+    excluded = labels_of(denied, names, "--except-label", is_denied=True)
     operation, card = grant_consent(
         patient,
         reader,

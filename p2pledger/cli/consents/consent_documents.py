@@ -10,6 +10,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import INDEXING, progress_bar, progress_lines, say
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.consents.consent_options import read_names
 from p2pledger.cli.consents.display import end_of
 from p2pledger.cli.consents.earlier_consents import imported_from
 from p2pledger.cli.consents.granting import SET_ASIDE, confirmed_grant, submit_grant
@@ -112,11 +113,10 @@ def import_(
 def _grant_from_document(
     connection: Connection, data: bytes, whose: "ConsentingPatient", names_file: Path | None, *, is_guardian: bool
 ) -> "PreparedConsent":
-    from p2pledger.home.files import read_text
     from p2pledger.records.consent_documents import grant_of_document
-    from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
+    from p2pledger.records.consent_names import Names
 
-    names = Names({}, {}) if names_file is None else Names.load(read_text(names_file, NAMES_CHARACTERS_MAX))
+    names = read_names(names_file, whose.pid) or Names({}, {})
     policy, secret = connection.founding().parameters.default_policy, connection.persona().box.seed
     return grant_of_document(data, whose, names, policy, is_guardian=is_guardian, secret=secret)
 
@@ -191,6 +191,7 @@ def names(connection: Connection, pid: bytes, target: Path | None, upstream: tup
         if not re.fullmatch(r"[A-Z][A-Za-z]+/[A-Za-z0-9.-]{1,64}", reference):
             raise InvalidInput(f"--upstream {reference!r} is not a FHIR reference; write it like Encounter/123")
     home = connection.home()
+    _reject_foreign_patient(connection, pid)
     custodian = Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
     vault = own_vault(home, custodian, progress_lines(INDEXING))
     manifests = list(vault.chart(pid))
@@ -205,3 +206,14 @@ def names(connection: Connection, pid: bytes, target: Path | None, upstream: tup
         return
     write_new(target, text.encode(), 0o600)
     say(f"{counted(len(manifests), 'batch', 'batches')}; written to {target}")
+
+
+def _reject_foreign_patient(connection: Connection, pid: bytes) -> None:
+    """Refuse another custodian's patient, for whom our handles mean nothing. Ours may still be waiting to enrol."""
+    from p2pledger.health import state_keys
+    from p2pledger.health.identity.directory import decode_identity
+
+    key = state_keys.identity(pid)
+    identity = decode_identity(connection.ask(connection.organisation().account, lambda ledger: ledger.current(key)))
+    if identity is not None and identity.organisation != connection.home().card.organisation:
+        raise InvalidInput(f"{pid.hex()} is registered at another organisation, which must write the names file")

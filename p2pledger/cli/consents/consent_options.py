@@ -15,6 +15,7 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.health.policies.conditions import Condition
+    from p2pledger.records.consent_names import Names
     from p2pledger.wallet.consents import RepresentedPatient
     from p2pledger.wallet.keyring import PersonKeys
 
@@ -39,13 +40,33 @@ def period_of(
     return start, end
 
 
+def read_names(path: Path | None, pid: bytes) -> "Names | None":
+    """Read the file of --names, if one was given. Raises InvalidInput unless it was written for this patient.
+
+    Another chart's handles match none of her records, and neither the wallet nor the chain could notice that.
+    """
+    from p2pledger.home.files import read_text
+    from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
+
+    if path is None:
+        return None
+    names = Names.load(read_text(path, NAMES_CHARACTERS_MAX))
+    remedy = f"Nothing was signed. Ask the custodian for the file from 'consent names --pid {pid.hex()}'"
+    if names.pid is None and (names.handles or names.lasting):
+        raise InvalidInput(
+            f"{path} does not say which chart it is for, and another chart's names file would hide nothing. {remedy}. "
+            'A custodian with release 0.4.0 or earlier must add that id to the new file, as "pid"'
+        )
+    if names.pid not in (None, pid):
+        raise InvalidInput(f"{path} is the names file of another patient, or from another hospital. {remedy}")
+    return names
+
+
 def labels_of(
-    given: tuple[bytes | str, ...], names_file: Path | None, option: str, *, is_denied: bool
+    given: tuple[bytes | str, ...], known: "Names | None", option: str, *, is_denied: bool
 ) -> tuple[bytes, ...]:
     """Return the handles of the labels. A code expands as it does in a FHIR Consent; a handle means only itself."""
     from p2pledger.health.fhir.sensitivity import LABELS, excluded, within
-    from p2pledger.home.files import read_text
-    from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
 
     reach = excluded if is_denied else within
     handles = {one for one in given if isinstance(one, bytes)}
@@ -57,9 +78,8 @@ def labels_of(
                 "have several. Give labels as codes, with --names"
             )
         return tuple(sorted(handles))
-    if names_file is None:
+    if known is None:
         raise InvalidInput(f"{option} with a code needs --names FILE, which the custodian creates with 'consent names'")
-    known = Names.load(read_text(names_file, NAMES_CHARACTERS_MAX))
     if not is_denied and "R" not in codes and "label/r" not in known.handles:
         say(
             "warning: this names file was made under protocol version 1, where only the label R covers sensitive "

@@ -20,6 +20,7 @@ from p2pledger.cli.consents.consent_options import (
     period_of,
     purpose_of,
     read_condition,
+    read_names,
 )
 from p2pledger.cli.consents.display import end_of
 from p2pledger.cli.consents.signing import Signing, preview_and_submit, read_card, signing_options, situation_with
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.consent.blocks import ReaderBlock
     from p2pledger.health.consent.restrictions import ChartPart, Restrict
+    from p2pledger.records.consent_names import Names
     from p2pledger.wallet.consent_effects import Situation
     from p2pledger.wallet.consents import Compartment, Scope
 
@@ -95,6 +97,7 @@ def restrict(
     pid: bytes | None,
     actors: tuple[str, ...],
     purposes: tuple[str, ...],
+    names_file: Path | None,
     default_only: bool,
     condition: str | None,
     span_ms: int | None,
@@ -121,7 +124,9 @@ def restrict(
 
     if span_ms is not None and until_ms is not None:
         raise InvalidInput("use either --for or --until")
-    owner, parts, codes = connection.persona(), _parts(**records), tuple(dict.fromkeys(map(purpose_of, purposes)))
+    owner, codes = connection.persona(), tuple(dict.fromkeys(map(purpose_of, purposes)))
+    patient = grantor_of(owner, pid, capacity, connection.at)
+    parts = _parts(names=read_names(names_file, patient.did), **records)
     readers = tuple(dict.fromkeys(NamedReader(*actor_of(connection, one)) for one in actors))
     if len(readers) > READERS_MAX:
         raise InvalidInput(f"a restriction names at most {READERS_MAX} readers; make another for the rest")
@@ -129,7 +134,7 @@ def restrict(
         raise InvalidInput("--condition needs --everything")
     if "BTG" in codes:
         raise InvalidInput("no restriction prevents breaking the glass; see 'consent grant --never-break-glass'")
-    patient, now = grantor_of(owner, pid, capacity, connection.at), connection.time_ms(owner.signing)
+    now = connection.time_ms(owner.signing)
     start, end = period_of(connection, now, from_ms, until_ms or FOREVER_MS, span_ms)
     if end <= max(start, now):
         raise InvalidInput(f"a restriction from {moment(start)} to {moment(end)} would never be in force")
@@ -159,7 +164,7 @@ def _parts(
     records: tuple[bytes, ...],
     labels: tuple[bytes | str, ...],
     visits: tuple[str, ...],
-    names_file: Path | None,
+    names: "Names | None",
 ) -> "tuple[ChartPart, ...]":
     """Return the records that the options select. No part means the whole chart."""
     from p2pledger.health.consent.denials import WHOLE_CHART
@@ -167,12 +172,12 @@ def _parts(
 
     part = ChartPart(
         compartments=tuple(sorted({one.handle for one in compartments})) or None,
-        labels=labels_of(labels, names_file, "--label", is_denied=True) or None,
+        labels=labels_of(labels, names, "--label", is_denied=True) or None,
         months=scope.months,
         classes=scope.classes or None,
         records=tuple(sorted(set(records))),
         authors=scope.authors,
-        encounters=tuple(sorted({*scope.encounters, *_visits(visits, names_file)})),
+        encounters=tuple(sorted({*scope.encounters, *_visits(visits, names)})),
     )
     if everything != (part == WHOLE_CHART):
         raise InvalidInput("use either --everything, or options that select records, such as --label or --visit")
@@ -186,17 +191,14 @@ def _parts(
     return () if everything else (part,)
 
 
-def _visits(references: tuple[str, ...], names_file: Path | None) -> set[bytes]:
+def _visits(references: tuple[str, ...], names: "Names | None") -> set[bytes]:
     """Return the handles that a FHIR Consent would exclude for these encounters."""
-    from p2pledger.home.files import read_text
     from p2pledger.records.consent_documents import meant_too
-    from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
 
     if not references:
         return set()
-    if names_file is None:
+    if names is None:
         raise InvalidInput("--visit needs --names FILE, which the custodian creates with 'consent names'")
-    names = Names.load(read_text(names_file, NAMES_CHARACTERS_MAX))
     found = {handle for one in references for handle in names.every("encounter", one, "--visit")}
     return found | meant_too("encounter", references, names, is_denied=True)
 

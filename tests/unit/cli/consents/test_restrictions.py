@@ -40,7 +40,7 @@ class Patient:
         self.pid, self.options = town.enrol(self.name, "patient"), town.as_person(self.name)
         known = {DOCTOR: staff["physician"], HOSPITAL: town.homes[0].card.organisation.hex()}
         names = {"format": "p2pledger/names/1", "actors": known, "handles": {"encounter/Encounter/private": VISIT}}
-        self.names = town.file("names.json", json.dumps(names))
+        self.names = town.file(f"{self.name}.names", json.dumps({**names, "pid": self.pid}))
 
     def types(self, *words, **options):
         return run(*words, *self.options, **options)
@@ -125,6 +125,32 @@ class TestVersionFour:
         for log in ("wallet", "audit"):
             assert f"restriction {made['restrictions'][0]}" in ann.types(log, "log").stdout
         assert "Einschränkungen stand dem entgegen" in ann.types("wallet", "log", "--language=de").stdout
+
+    def test_a_names_file_serves_only_the_chart_that_it_was_written_for(self, ann):
+        town = ann.town
+
+        def written(pid, **options):
+            words = ("--pid", pid, "--upstream=Encounter/private", *town.as_organisation())
+            return run("consent", "names", *words, **options)
+
+        assert "another organisation" in said(written(town.enrol("elsewhere", "patient", NAMES[1]), expect=2))
+        hers, his = (json.loads(written(pid).stdout) for pid in (ann.pid, Patient(town, ann.staff).pid))
+        old = {key: value for key, value in his.items() if key != "pid"}
+        grant = ("grant", "--actor=role:nurse", "--purpose=TREAT", "--for=1d", "--everything")
+        for words in (
+            (*grant, "--label=HIV"),
+            (*grant, "--except-label=HIV"),
+            ("import", town.file("consent.json", json.dumps(consent(BUT_THE_VISIT))), "--patient", ANN),
+            ("restrict", "--label=HIV"),
+            ("restrict", "--visit=Encounter/private"),
+        ):
+            before = ann.in_force()
+            for names, why in ((his, "another patient"), (old, "which chart"), ({**hers, "pid": 7}, "hexadecimal")):
+                file = town.file("wrong.names", json.dumps(names))
+                assert why in said(ann.types("consent", *words, "--names", file, expect=2))
+            assert ann.in_force() == before
+            ann.types("consent", *words, "--names", town.file("right.names", json.dumps(hers)))
+        assert not ann.is_read_by("nurse", "--encounter", hers["handles"]["encounter/Encounter/private"])
 
     def test_a_reader_declares_more_when_a_restriction_could_apply(self, ann):
         card, _ = ann.grants("role:physician")
