@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from p2pledger.custodian.ingest.pipeline import IngestRun
     from p2pledger.custodian.ingest.seal import PreparedBatch
     from p2pledger.custodian.ingest.split_by_patient import Charts
+    from p2pledger.health.fhir.patient_identity import PatientIdentity
     from p2pledger.health.fhir.spans import ExtractedResource
     from p2pledger.records.vault import Progress, Vault
 
@@ -89,8 +90,10 @@ class TerminalOperator:
     def confirm_patient(self, mismatch: str) -> None:
         _confirm_same_patient(mismatch, self.yes)
 
-    def confirm_documents(self, vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]") -> None:
-        confirm_cda_patients(vault, pid, items, self.yes)
+    def confirm_documents(
+        self, vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]", registered: "PatientIdentity"
+    ) -> None:
+        confirm_cda_patients(vault, pid, items, self.yes, [registered])
 
     def show_records(self, vault: "Vault", charts: "Charts", run: "IngestRun") -> None:
         _show(self.connection, charts, run)
@@ -156,23 +159,29 @@ def report_heirs(heirs: "HeirRelabeller") -> None:
         )
 
 
-def confirm_cda_patients(vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]", yes: bool) -> None:
+def confirm_cda_patients(
+    vault: "Vault",
+    pid: bytes,
+    items: "Sequence[ExtractedResource]",
+    yes: bool,
+    registered: "Sequence[PatientIdentity]" = (),
+) -> None:
     """Ask about each document that seems to be about somebody else, and warn if one cannot be checked."""
     from p2pledger.custodian.ingest.cda_patients import check_cda_patients
 
-    found = check_cda_patients(vault, pid, items)
+    found = check_cda_patients(vault, pid, items, registered)
     for message in found.unchecked:
         say(f"warning: {message}")
     for message in found.mismatches:
-        if not yes and not sys.stdin.isatty():
-            raise InvalidInput(f"{message}. Nothing was ingested; if this is the same person, add --yes")
         _confirm_same_patient(message, yes)
 
 
 def _confirm_same_patient(said: str, yes: bool) -> None:
-    """Ask before adding records of a different patient to a chart. Without a terminal, only warn."""
-    if yes or not sys.stdin.isatty():
+    """Ask before adding records of a different patient to a chart. Without a terminal, refuse."""
+    if yes:
         say(f"warning: {said}")
+    elif not sys.stdin.isatty():
+        raise InvalidInput(f"{said}. Nothing was ingested; if this is the same person, add --yes")
     elif not click.confirm(f"{said[0].upper()}{said[1:]}. Is this the same person?", err=True):
         raise InvalidInput("cancelled; nothing was ingested")
 

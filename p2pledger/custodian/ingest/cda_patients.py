@@ -21,10 +21,12 @@ class PatientCheck:
     unchecked: list[str] = field(default_factory=list)
 
 
-def check_cda_patients(vault: Vault, pid: bytes, items: Sequence[ExtractedResource]) -> PatientCheck:
+def check_cda_patients(
+    vault: Vault, pid: bytes, items: Sequence[ExtractedResource], registered: Sequence[PatientIdentity] = ()
+) -> PatientCheck:
     """Compare the documents in incoming records with the chart. Raises like `Vault.chart`.
 
-    Patient resources decide. Where they have nothing to compare, the chart's other CDA documents do.
+    Patient resources and the registration decide. Where they have nothing to compare, other CDA documents do.
     """
     incoming, result = dict[PatientIdentity, str](), PatientCheck()
     for item in items:
@@ -33,7 +35,7 @@ def check_cda_patients(vault: Vault, pid: bytes, items: Sequence[ExtractedResour
     if not incoming:
         return result
     arriving = (one.data for one in items if one.resource_type == "Patient")
-    patients = [*map(PatientIdentity.of_patient, [*stored_records(vault, pid, "Patient"), *arriving])]
+    patients = [*map(PatientIdentity.of_patient, [*stored_records(vault, pid, "Patient"), *arriving]), *registered]
     documents: list[PatientIdentity] | None = None
     for identity, place in incoming.items():
         if any(one.matches(identity) for one in patients):

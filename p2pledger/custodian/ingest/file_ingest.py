@@ -18,12 +18,14 @@ from p2pledger.custodian.ingest.chain_steps import (
     undeposited_versions,
 )
 from p2pledger.custodian.ingest.documents import ingest_document
-from p2pledger.custodian.ingest.fhir_patients import patient_mismatch
+from p2pledger.custodian.ingest.fhir_patients import IncomingPatient, chart_mismatch, registered_identity
 from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
 from p2pledger.custodian.ingest.pipeline import IngestRun
 from p2pledger.custodian.ingest.seal import PreparedBatch
 from p2pledger.custodian.ingest.split_by_patient import Charts
-from p2pledger.custodian.service.database import open_locks
+from p2pledger.custodian.patients.directory import PatientDirectory
+from p2pledger.custodian.service.database import open_locks, open_tables
+from p2pledger.health.fhir.patient_identity import PatientIdentity
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.subjects import UNKNOWN
 from p2pledger.primitives.errors import InvalidInput
@@ -44,9 +46,11 @@ class Operator(Protocol):
         """Show the progress of one step."""
 
     def confirm_patient(self, mismatch: str) -> None:
-        """Confirm that FHIR records belong in a chart that has another FHIR id."""
+        """Confirm that records belong in a chart although they seem to be about somebody else."""
 
-    def confirm_documents(self, vault: Vault, pid: bytes, items: Sequence[ExtractedResource]) -> None:
+    def confirm_documents(
+        self, vault: Vault, pid: bytes, items: Sequence[ExtractedResource], registered: PatientIdentity
+    ) -> None:
         """Confirm that the CDA documents among the items are about this patient."""
 
     def show_records(self, vault: Vault, charts: Charts, run: IngestRun) -> None:
@@ -101,7 +105,8 @@ class FileIngest:
         """Store one file that is not a FHIR resource as a record."""
         connection, home, pid = self.connection, self.connection.home(), given[0]
         vault = self.operator.open_vault()
-        self.operator.confirm_documents(vault, pid, [replace(item, place=file_name)])
+        registered = registered_identity(self._directory(), pid)
+        self.operator.confirm_documents(vault, pid, [replace(item, place=file_name)], registered)
         origin, people = origin_of(connection, vault, {"": given}, self.one_time, self.without_release)
         patient, heirs = people[""], HeirRelabeller(vault, origin, replicas_of(home, vault))
 
@@ -118,14 +123,22 @@ class FileIngest:
 
     def _confirm_patients(self, vault: Vault, charts: Charts, chosen: Mapping[str, GivenPatient], source: str) -> None:
         """Check each patient's records against the chart that they are to go into."""
-        described = set(charts.described)
+        described, directory, first = set(charts.described), self._directory(), dict[bytes, str]()
         for name, (pid, _) in chosen.items():
             identifying = charts.identifying(name)
             has_fhir_id = name in described or len(identifying) < charts.records(name)
-            if has_fhir_id and (mismatch := patient_mismatch(vault, pid, name, charts.server(name) or source)):
+            resources = [one.resource for one in identifying if one.resource_type == "Patient"]
+            incoming = IncomingPatient(name, charts.server(name) or source, resources)
+            if has_fhir_id and (mismatch := chart_mismatch(vault, directory, pid, incoming)):
                 self.operator.confirm_patient(mismatch)
+            if has_fhir_id and first.setdefault(pid, name) != name:
+                self.operator.confirm_patient(f"both {first[pid]} and {name} would go into the chart of {pid.hex()}")
             items = charts.whole(name) if charts.has_attached_documents else identifying
-            self.operator.confirm_documents(vault, pid, items)
+            self.operator.confirm_documents(vault, pid, items, registered_identity(directory, pid))
+
+    def _directory(self) -> PatientDirectory:
+        custodian = self.connection.organisation().custodian
+        return PatientDirectory(open_tables(self.connection.home(), custodian), custodian)
 
 
 def _chosen(

@@ -130,7 +130,7 @@ async def not_taken_in_without_copies(clinic: Clinic) -> None:
 
 def ingest(clinic: Clinic, name: str) -> list[object]:
     owner = f"{clinic.patient.did.hex()}:{clinic.patient.box.public.hex()}"
-    return ["record", "ingest", clinic.folder / name, "--patient", owner, *clinic.home]
+    return ["record", "ingest", clinic.folder / name, "--patient", owner, "--yes", *clinic.home]  # Several samples.
 
 
 async def a_reader_tells_it_too(clinic: Clinic, reading: list[Any]) -> None:

@@ -110,10 +110,11 @@ def test_records_that_are_more_sensitive_today_are_listed_and_withheld(town, bat
 
 
 def test_a_chart_that_was_about_somebody_else_is_told(town, batch):
-    """Programs are warned; people are asked."""
+    """Programs need --yes; people are asked."""
     other = next(path for path in BUNDLES.iterdir() if path.name.startswith("Luigi_Wiegand"))
-    made = run(*INGEST, other, "--patient", batch["pid"], *town.as_organisation())
-    assert "is about Patient/" in made.stderr and "so far" in made.stderr
+    ingest = (*INGEST, other, "--patient", batch["pid"], *town.as_organisation())
+    assert "add --yes" in said(run(*ingest, expect=2))
+    assert "has another name and date of birth" in run(*ingest, "--yes").stderr
 
 
 def test_a_cda_document_is_checked_against_the_patient_of_the_chart(town, monkeypatch):

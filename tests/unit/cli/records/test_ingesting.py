@@ -1,0 +1,79 @@
+"""`record ingest` refuses records that contradict a chart or a registration, and takes corrections."""
+
+import json
+from itertools import count
+
+import pytest
+
+from p2pledger.custodian.patients.details import Demographics
+from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
+from p2pledger.custodian.patients.index import Person
+from p2pledger.custodian.service.database import custodian_of, open_tables
+from tests.support.cda import cda
+from tests.support.client.town import run, said
+
+pytestmark = pytest.mark.slow
+MRN, NUMBERS = "urn:oid:2.999.9", count(1001)
+FAMILY = {"system": "https://insurer.example", "value": "family-7"}
+
+
+def admit(town, family, born):
+    """Register a patient as an admission does, and return her pid and her Patient resource."""
+    number, custodian = str(next(NUMBERS)), custodian_of(town.homes[0])
+    pid = bytes.fromhex(town.enrol(f"{number}.wallet", "patient"))
+    with open_tables(town.homes[0], custodian).transaction() as rows:
+        patients = EnrolmentRows(rows, custodian)
+        patients.details.note_record_systems(frozenset({MRN}))
+        patients.index.enter(dict.fromkeys([(MRN, number), (*FAMILY.values(),)], Person(custodian.organisation, pid)))
+        patients.details.update(pid, Demographics(f"{family}, Kim", born))
+    details = {"name": [{"family": family, "given": ["Kim"]}], "birthDate": born}
+    numbers = [{"system": MRN, "value": number}, FAMILY]
+    return pid.hex(), {"resourceType": "Patient", "id": number, "identifier": numbers, **details}
+
+
+def result(**subject):
+    return {"resourceType": "Observation", "id": "o", "status": "final", "code": {"text": "x"}, "subject": subject}
+
+
+def ingest(town, resources, *options, expect=0):
+    file = town.file("chart.ndjson", "".join(json.dumps(one) + "\n" for one in resources))
+    done = run("record", "ingest", "--without-release", file, *options, *town.as_organisation(), expect=expect)
+    return said(done) if expect else done.stderr
+
+
+def test_another_persons_records_enter_neither_a_new_chart_nor_a_filled_one(town):
+    (_, his), (pid, hers) = admit(town, "Horn", "1978-03-04"), admit(town, "Neu", "1990-01-01")
+    stranger = {"resourceType": "Patient", "id": "x"}
+    for right in (hers, result(reference=f"Patient/{hers['id']}")):
+        height = town.chain.height
+        for wrong in (
+            his,
+            {**hers, "identifier": his["identifier"]},
+            {**hers, "name": his["name"], "birthDate": his["birthDate"]},
+            {**stranger, "birthDate": "1950"},
+            {**stranger, "identifier": [{"system": MRN, "value": "77"}, FAMILY]},
+            result(reference=f"Patient/{his['id']}"),
+            result(type="Patient", identifier=his["identifier"][0]),
+        ):
+            assert "add --yes" in ingest(town, [wrong], "--patient", pid, expect=2)
+        assert town.chain.height == height
+        assert "warning" not in ingest(town, [right], "--patient", pid)
+    assert "warning" in ingest(town, [his], "--patient", pid, "--yes")
+
+
+def test_a_wedding_a_corrected_birth_and_a_new_insurance_need_no_confirmation(town):
+    pid, hers = admit(town, "Alt", "1980-01-01")
+    insured = [hers["identifier"][0], {**FAMILY, "value": "8"}]
+    for change in ({"name": [{"family": "Jung"}]}, {"birthDate": "1980-10-01"}, {"identifier": insured}):
+        hers |= change
+        assert "warning" not in ingest(town, [hers], "--patient", pid)
+
+
+def test_one_run_does_not_put_two_patients_into_an_empty_chart(town):
+    pid, two = town.enrol("empty.wallet", "patient"), [{"resourceType": "Patient", "id": one} for one in "ab"]
+    assert "both" in ingest(town, two, f"--patient=a={pid}", f"--patient=b={pid}", expect=2)
+
+
+def test_a_document_is_compared_with_the_registration(town):
+    given = ("--without-release", "--patient", admit(town, "Roth", "1960-01-01")[0], *town.as_organisation())
+    assert "another identifier" in said(run("record", "ingest", town.file("letter.xml", cda()), *given, expect=2))
