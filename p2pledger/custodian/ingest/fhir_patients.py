@@ -39,8 +39,10 @@ def chart_mismatch(vault: Vault, directory: PatientDirectory, pid: bytes, incomi
     """Describe why the records may not belong in this chart, or return None. Raises StoreError."""
     stored = [json.loads(one) for one in stored_records(vault, pid, "Patient")]
     known = [*stored, _registration(directory, pid)]
+    with directory.tables.reading() as rows:
+        systems = _record_systems(EnrolmentRows(rows, directory.custodian))
     for patient in incoming.resources:
-        if found := _contradiction(patient, known):
+        if found := _contradiction(patient, known, systems):
             return f"Patient/{incoming.name} has another {found} than the chart of {pid.hex()} has so far"
     with directory.tables.reading() as rows:
         found = _number_mismatch(EnrolmentRows(rows, directory.custodian), pid, incoming, known)
@@ -87,18 +89,20 @@ def _record_systems(patients: EnrolmentRows) -> set[str]:
     return {one.removesuffix("/") for one in (*patients.details.record_systems(), *in_vault)}
 
 
-def _contradiction(patient: Resource, known: Sequence[Resource]) -> str | None:
+def _contradiction(patient: Resource, known: Sequence[Resource], record_systems: set[str]) -> str | None:
     """Name what a Patient resource contradicts, unless it corrects one detail of somebody who is recognised."""
     person, identity = _person(patient), _identity(patient)
     described = [one for one in map(_person, known) if one.name and one.born]
     if described and all(map(person.is_somebody_else, described)):
         return "name and date of birth"
-    if any(identity.identifiers & _identity(one).identifiers for one in known):
+    shared = {*_numbers(patient)} & {number for one in known for number in _numbers(one)}
+    earlier_names = [_person(one).name for one in known if one.get("id") == patient.get("id", "")]
+    is_correction = earlier_names and (shared or person.name in filter(None, earlier_names))
+    if is_correction or any(system in record_systems for system, _ in shared):
         return None
-    if person.name and any(
-        one.get("id") == patient.get("id", "") and _person(one).name == person.name for one in known
-    ):
-        return None
+    names = [one.words for one in map(_person, known) if one.words]
+    if names and not earlier_names and not any(one <= person.words or person.words <= one for one in names):
+        return "name"
     return identity.contradiction_among([*map(_identity, known)])
 
 
