@@ -56,6 +56,12 @@ class RecordQuery:
         return self.may_lease and self.may_share_lookups
 
     @property
+    def is_emergency_read(self) -> bool:
+        """Whether staff break the glass to read, so that a partial answer with a warning is better than an error."""
+        is_read = self.only_reads or self.guest is not None
+        return is_read and self.named_purpose == "BTG" and not self.caller.is_patient
+
+    @property
     def is_source(self) -> bool:
         """Whether the caller is a program that the hospital has declared as a source of records."""
         return self.caller.is_service and self.caller.scopes.role_limits.is_source

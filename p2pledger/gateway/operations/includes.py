@@ -43,7 +43,7 @@ class IncludedRecords:
 
     @property
     def _related(self) -> RelatedRecords:
-        return RelatedRecords(self.interface, self.records, self.query, self.base)
+        return RelatedRecords(self.interface, self.records, self.query, self.base, self.query.is_emergency_read)
 
     async def add(self, includes: Parameters, matches: Sequence[GrantedRecord], patient: str | None) -> None:
         """Add what `_include` and `_revinclude` find for the matches of a search for this patient, or for none."""
@@ -82,7 +82,8 @@ class IncludedRecords:
             if name in ("", "*"):
                 await self._add_all_referrers(source, some, patient)
             else:
-                self._keep(await self._related.referrers(some, source, name, patient))
+                search = partial(self._related.referrers, some, source, name, patient)
+                self._keep(await self._related.unless_outage(source, search))
 
     async def _add_all_referrers(self, source: str, records: Sequence[GrantedRecord], patient: str | None) -> None:
         """Follow every reference of one type, or of all. Those that cannot be searched get one warning together.
@@ -109,7 +110,7 @@ class IncludedRecords:
     ) -> Related:
         async def search(kind: str, name: str) -> Related:
             try:
-                return await related.referrers(records, kind, name, patient)
+                return await related.unless_outage(kind, partial(related.referrers, records, kind, name, patient))
             except RequestError as failure:
                 if failure.fault.status != 400 or failure.fault.issue == "too-costly":
                     raise

@@ -29,7 +29,8 @@ from p2pledger.gateway.search.references import (
 )
 from p2pledger.gateway.sources.merged import MergedReader, upstream_source
 from p2pledger.gateway.sources.source import RecordSource
-from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, is_outage
+from p2pledger.gateway.upstream.notices import outage_warning
 from p2pledger.health.fhir.directory_types import EQUIPMENT
 from p2pledger.service.http.errors import RequestError
 
@@ -67,6 +68,8 @@ class RelatedRecords:
     query: RecordQuery
     base: str | None
     """The base URL of the records' absolute references."""
+    skips_outages: bool = False
+    """Whether the answer can do without a type that fails. The matches of a chained search cannot."""
 
     @property
     def _may_list(self) -> bool:
@@ -84,6 +87,15 @@ class RelatedRecords:
             found[record.patient or patient or self.query.caller.patient].append(record)
         return {**found}
 
+    async def unless_outage(self, kind: str, search: Callable[[], Awaitable[Related]]) -> Related:
+        """Search for the related records of one type. In an emergency, a failure of the server becomes a warning."""
+        try:
+            return await search()
+        except RequestError as failure:
+            if not (self.skips_outages and is_outage(failure)):
+                raise
+            return Related(warnings=[outage_warning(kind or "Some")])
+
     # Forwards
 
     async def targets(
@@ -97,7 +109,10 @@ class RelatedRecords:
                 by_type[kind].append(name)
             elif LocalSearch.of(kind, filters).results([pair[1]], lambda item: item.resource):
                 attached.append(pair[0].attach(pair[1]))
-        steps = [partial(self._targets, referrers, kind, some, patient, filters) for kind, some in by_type.items()]
+        steps = [
+            partial(self.unless_outage, kind, partial(self._targets, referrers, kind, some, patient, filters))
+            for kind, some in by_type.items()
+        ]
         return Related.of(gate.select_granted(self.query, attached), *await gather(steps, SEARCHES_AT_ONCE))
 
     async def equipment(
@@ -107,7 +122,8 @@ class RelatedRecords:
         source = upstream_source(self.records)
         if source is None or kind not in EQUIPMENT or not ids:
             return Related()
-        return await _if_possible(partial(source.referenced, self.query, referrers, kind, ids, filters))
+        search = partial(source.referenced, self.query, referrers, kind, ids, filters)
+        return await self.unless_outage(kind, partial(_if_possible, search))
 
     async def _targets(
         self, referrers: Sequence[GrantedRecord], kind: str, names: list[str], patient: str | None, filters: Parameters

@@ -294,9 +294,8 @@ class OverlayReader:
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.
             others, warnings = (), [MERGED_NOT_COVERED]
 
-        fetch = PageFetch(
-            self.upstream, self.locator.hints, resource_types, (patient, *others), parameters, part, fetched
-        )
+        upstream = self.upstream.skipping_outages(warnings) if query.is_emergency_read else self.upstream
+        fetch = PageFetch(upstream, self.locator.hints, resource_types, (patient, *others), parameters, part, fetched)
         if requester is None:
             return self._remember_targets(query, await self._search_own(query, fetch)).with_warnings(warnings)
         if (enough := await self._list_enough(query, requester, fetch)) is None:
@@ -368,7 +367,7 @@ class OverlayReader:
         self, query: RecordQuery, requester: Requester | None, fetch: PageFetch, owner: str
     ) -> tuple[Sequence[ChartRecord], Sequence[ExtractedResource]]:
         """Return what a search has fetched of one chart, and those of its records that the consents could allow."""
-        records = (await place(self.upstream, await fetch.records_of(owner))).in_charts
+        records = (await place(fetch.upstream, await fetch.records_of(owner))).in_charts
         eligible = await self._matcher.eligible(query, requester, [one for one in records if one.patient == owner])
         fetch.warnings += eligible.warnings
         return records, eligible.items

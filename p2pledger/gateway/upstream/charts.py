@@ -172,6 +172,8 @@ async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name,
             try:
                 found |= {_name(one): one for one in await _with_ids(upstream, resource_type, some)}
             except RequestError as failure:
+                if upstream.try_to_skip(resource_type, failure):
+                    break
                 if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
                     raise
     return found

@@ -13,6 +13,7 @@ import re
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from math import inf
 from operator import itemgetter
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl, urljoin, urlsplit
@@ -29,12 +30,14 @@ from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import name_of, with_references_moved
 from p2pledger.gateway.search.type_filters import for_type
+from p2pledger.gateway.time_limits import time_limit
 from p2pledger.gateway.upstream.notices import (
     WITHHELD,
     Notice,
     failures_among,
     incomplete_warning,
     notices_in,
+    outage_warning,
 )
 from p2pledger.gateway.upstream.record_cache import RESPONSE_BYTES_MAX, RecordCache
 from p2pledger.gateway.upstream.searches import BY_LAST_UPDATED, UpstreamSearch
@@ -212,6 +215,7 @@ class Upstream:
     """Says whether readers may get stays without their diagnoses."""
     _seen_categories: frozenset[str] = frozenset()
     _withheld_types: set[str] | None = None
+    _outage_warnings: list[str] | None = None
     _logged_types: set[str] = field(default_factory=set)
     types_with_patient_lists: set[str] = field(default_factory=set)
     """The types for which the server has been seen to understand `patient=a,b` (`bundles.py`)."""
@@ -275,6 +279,17 @@ class Upstream:
     def noting(self, withheld_types: set[str]) -> "Upstream":
         """Return a client that adds a type to this set when a search for it meets a standing notice."""
         return replace(self, _withheld_types=withheld_types)
+
+    def skipping_outages(self, warnings: list[str]) -> "Upstream":
+        """Return a client that goes on if one of several types fails, and adds a warning to this list instead."""
+        return replace(self, _outage_warnings=warnings)
+
+    def try_to_skip(self, resource_type: str, failure: RequestError) -> bool:
+        """Warn of a type that has failed, if the answer may do without it. Return whether it may."""
+        if self._outage_warnings is None or not is_outage(failure):
+            return False
+        self._outage_warnings.append(outage_warning(resource_type))
+        return True
 
     async def search(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> list[ExtractedResource]:
         """Return all results of a search that a decision depends on. Raises NO_UPSTREAM if it has partly failed."""
@@ -516,7 +531,8 @@ class Upstream:
         """Return a patient's records for a reader, in the order of their types.
 
         In a search of several types, a type that the server refuses to search yields a warning instead of an error.
-        If `too_long` is given, a type with too many records is added to it and left out.
+        If `too_long` is given, a type with too many records is added to it and left out. With `skipping_outages`, a
+        type that fails or takes half of the remaining time is left out too, unless no type is answered at all.
         """
 
         async def find(name: str) -> UpstreamResult:
@@ -536,13 +552,24 @@ class Upstream:
             listed = [*values_at(await self.capabilities(), ["rest", "resource", "type"])]
             resource_types = [name for name in resource_types if name in listed or not listed]
 
+        skipped, answered = list[RequestError](), set[str]()
+
+        async def find_in_time(name: str) -> UpstreamResult:
+            left_s = max(trio.current_effective_deadline() - trio.current_time(), 0)
+            with time_limit(inf if self._outage_warnings is None else left_s / 2):
+                return await find(name)
+            raise RequestError(NO_UPSTREAM, "the upstream server does not answer in time")
+
         async def of_type(name: str) -> None:
             async with limit:
                 try:
-                    found[name] = await find(name)
+                    found[name] = await find_in_time(name)
+                    answered.add(name)
                 except RequestError as failure:
                     if failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                         found[name] = UpstreamResult([], (f"The upstream server refuses to list {name} records.",))
+                    elif self.try_to_skip(name, failure):
+                        skipped.append(failure)
                     elif failure.fault is not NOT_FOUND:  # The server does not have this type.
                         failures.append(failure)
                         nursery.cancel_scope.cancel()
@@ -552,6 +579,8 @@ class Upstream:
                 nursery.start_soon(of_type, name)
         if failures:
             raise failures[0]
+        if skipped and not answered:
+            raise skipped[0]
         results = [found[name] for name in resource_types if name in found]
         items = [item for one in results for item in one.items]
         return UpstreamResult(items, tuple(dict.fromkeys(warning for one in results for warning in one.warnings)))
@@ -620,6 +649,11 @@ def _changed_until(filters: Sequence[tuple[str, str]], time: str) -> list[tuple[
 def is_later_page_refused(failure: RequestError) -> bool:
     """Return whether `next_page` has failed in the way that a server's limit on offsets makes it fail."""
     return isinstance(failure.__cause__, RequestError) and failure.__cause__.fault is SEARCH_REFUSED
+
+
+def is_outage(failure: RequestError) -> bool:
+    """Return whether the upstream server has failed or is overloaded, whatever `Retry-After` it has sent."""
+    return failure.fault.text in (NO_UPSTREAM.text, _UNAVAILABLE.text, _THROTTLED.text)
 
 
 def upstream_fault(status: int, headers: Mapping[str, str]) -> Fault:

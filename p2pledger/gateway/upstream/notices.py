@@ -60,6 +60,11 @@ def incomplete_warning(resource_type: str) -> str:
     return f"The upstream server reports that its {resource_type} results may be incomplete."
 
 
+def outage_warning(resource_type: str) -> str:
+    """Return the warning for a type that is left out of an answer, because the server has failed to send it."""
+    return f"{resource_type} records could not be retrieved, so they and records that depend on them may be missing."
+
+
 def failures_among(warnings: Iterable[str]) -> list[str]:
     """Return the warnings that report a failure. The others report a lasting trait, which a retry cannot change."""
     return [one for one in warnings if one not in (WITHHELD, BY_CATEGORY, IN_DOUBT, CLOSED_BY_MERGE)]

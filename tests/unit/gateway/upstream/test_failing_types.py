@@ -1,0 +1,82 @@
+"""A doctor who breaks the glass gets what a half-broken FHIR server can still serve, and is told what is missing."""
+
+import httpx2
+import pytest
+import trio
+from starlette.requests import Request
+from starlette.responses import Response
+
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.notices import outage_warning
+from tests.unit.gateway.enrolling import hospital_in
+from tests.unit.gateway.place import HospitalServer, ids
+
+ANN = {"reference": "Patient/ann"}
+ALLERGIES, EVERYTHING, SUMMARY = "AllergyIntolerance?patient=ann", "Patient/ann/$everything", "Patient/ann/$summary"
+CHART = [
+    {"resourceType": "AllergyIntolerance", "id": "nuts", "patient": ANN, "recorder": {"reference": "Practitioner/doc"}},
+    {"resourceType": "Practitioner", "id": "doc"},
+    {"resourceType": "Encounter", "id": "stay", "subject": ANN},
+    {"resourceType": "Condition", "id": "cold", "subject": ANN, "encounter": {"reference": "Encounter/stay"}},
+    {"resourceType": "Provenance", "id": "origin", "target": [ANN, {"reference": "Condition/cold"}]},
+]
+
+
+@pytest.fixture
+def failing(monkeypatch):
+    """Make the upstream server fail each request whose URL contains one of the texts in this list."""
+    app, texts = HospitalServer.app, []
+
+    def half_broken(server):
+        inner = app(server)
+
+        async def answer(scope, receive, send):
+            is_broken = scope["type"] == "http" and any(one in str(Request(scope).url) for one in texts)
+            await (Response(status_code=500) if is_broken else inner)(scope, receive, send)
+
+        return answer
+
+    monkeypatch.setattr(HospitalServer, "app", half_broken)
+    return texts
+
+
+@pytest.mark.slow
+async def test_an_emergency_gets_the_other_types_and_the_name_of_the_missing_one(tmp_path, monkeypatch, failing):
+    async with hospital_in(tmp_path, monkeypatch) as hospital:
+        hospital.has("ann")
+        for record in CHART:
+            hospital.place.behind.put(record)
+        whole = {*ids(await hospital.in_emergency(EVERYTHING))}
+        losses = {"Observation": {"pulse-ann"}, "Encounter": {"stay"}, "Practitioner": {"doc"}}
+        for kind, lost in (losses | {"Condition": {"cold", "origin"}}).items():
+            failing[:] = [f"/{kind}"]
+            answer = await hospital.in_emergency(EVERYTHING)
+            assert whole - {*ids(answer)} == lost
+            assert answer.text.count(outage_warning(kind)) == 1
+
+        summary = await hospital.in_emergency(SUMMARY)
+        sections = {one["title"]: one for one in summary.json()["entry"][0]["resource"]["section"]}
+        assert "nuts" in ids(summary)
+        assert outage_warning("Condition") in sections["Active problems"]["text"]["div"]
+        stays = await hospital.in_emergency("Encounter?patient=ann&_revinclude=Condition:encounter")
+        assert ids(stays) == ["stay", "incomplete"]
+        assert (await hospital.in_emergency("Condition?patient=ann")).status_code == 502
+        assert (await hospital.place.get(EVERYTHING)).status_code == 502
+        failing[:] = ["/"]
+        assert [(await hospital.in_emergency(one)).status_code for one in (EVERYTHING, SUMMARY)] == [502, 502]
+
+
+@pytest.mark.parametrize("status", [429, 503, None])
+async def test_a_type_that_is_overloaded_or_hangs_is_skipped_too(autojump_clock, status):
+    async def answer(request):
+        if not request.url.path.endswith("Task"):
+            body = b'{"resourceType":"Bundle","entry":[{"resource":{"resourceType":"Flag","id":"a"}}]}'
+            return httpx2.Response(200, stream=httpx2.ByteStream(body))
+        if status is None:
+            await trio.sleep_forever()
+        return httpx2.Response(status, headers={"Retry-After": "55"}, stream=httpx2.ByteStream(b""))
+
+    server = Upstream(httpx2.AsyncClient(transport=httpx2.MockTransport(answer)), "http://127.0.0.1/fhir", 100)
+    with trio.fail_after(30):
+        found = await server.skipping_outages(warnings := []).records_of(["Task", "Flag"], "ann")
+    assert (len(found.items), warnings) == (1, [outage_warning("Task")])
