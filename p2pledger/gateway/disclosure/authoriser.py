@@ -85,10 +85,18 @@ class Authoriser:
 
     async def merged(self, query: RecordQuery, requester: Requester | None, patient: str) -> tuple[str, ...]:
         """Return the patient's other ids. This follows `Patient.link`, so that a duplicate's objections apply too."""
+        return (await self.merged_with_warnings(query, requester, patient))[0]
+
+    async def merged_with_warnings(
+        self, query: RecordQuery, requester: Requester | None, patient: str
+    ) -> tuple[tuple[str, ...], list[str]]:
+        """Return what `merged` does, and a warning if an emergency has to go by the recorded merges."""
         if not query.is_about(patient):
-            return ()
+            return (), []
+        if requester is not None and query.is_emergency_read:
+            return await self.directory.merged_in_emergency(patient)
         visit = self._visit(query, requester, patient)
-        return await (self.leased.merged(visit) if visit and self.leased else self.directory.merged(patient))
+        return await (self.leased.merged(visit) if visit and self.leased else self.directory.merged(patient)), []
 
     async def has_new_links(
         self, query: RecordQuery, requester: Requester, patient: str, search: Hashable, results: Hashable

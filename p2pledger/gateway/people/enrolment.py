@@ -5,6 +5,7 @@ Only patients whom the upstream server really has are enrolled, so a mistyped id
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
@@ -125,6 +126,8 @@ class UpstreamPatients:
     changes: ChangedLinks | None = None
     """None in a command, which does not run long enough to watch the server."""
     unrecorded: UnrecordedChanges = field(default_factory=UnrecordedChanges)
+    seen: list[DetailedEntry] | None = None
+    """If given, each Patient that is read is added, so that a lookup which fails halfway loses no link."""
 
     async def enrol(self, patient: str) -> EnrolledPatient | None:
         """Enrol a patient and those linked with them, if necessary. Return None if the server has no such patient."""
@@ -142,6 +145,18 @@ class UpstreamPatients:
         elif earlier is not None:
             self.unrecorded.forget(patient, earlier)
         return reply.patient
+
+    async def suspects_new_link(self, ids: Sequence[str], identifiers: Iterable[tuple[str, str]]) -> bool:
+        """Return whether anything that a failing server has still sent points beyond a patient's recorded names."""
+        assert self.seen is not None
+        for patient in ids:
+            with suppress(RequestError):  # A read may work while searches fail.
+                await self._entries([patient])
+        known = names_of_patient(ids, identifiers)
+        found = names_of_patient(() if self.changes is None else await self.changes.linking_to(known), ())
+        for one in self.seen:
+            found |= names_of_patient((one.id, *one.replaces, *one.replaced_by), one.identifiers)
+        return not found <= known or any(one.old or one.linked for one in self.seen)
 
     async def record_changes(self) -> None:
         """Try the unrecorded changes again, with the Patients as they are now. Stop if there are still no writes."""
@@ -317,8 +332,13 @@ class UpstreamPatients:
                 raise
             return None
         found = (one.derived(entry_of, self.upstream.base) for one in page.items if one.resource_type == "Patient")
-        return [one for one in found if is_fhir_id(one.id)]
+        return self._note_seen([one for one in found if is_fhir_id(one.id)])
 
     async def _entries(self, patients: Sequence[str]) -> list[DetailedEntry]:
         found = [await self.read(one) for one in patients]
-        return [one.derived(entry_of, self.upstream.base) for one in found if one is not None]
+        return self._note_seen([one.derived(entry_of, self.upstream.base) for one in found if one is not None])
+
+    def _note_seen(self, entries: list[DetailedEntry]) -> list[DetailedEntry]:
+        if self.seen is not None:
+            self.seen.extend(entries)
+        return entries

@@ -5,6 +5,7 @@ involve the copy of the state.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from p2pledger.client.drafts import Draft
@@ -24,6 +25,8 @@ from p2pledger.gateway.people.staff_readers import Practitioner, StaffReaders
 from p2pledger.gateway.people.unrecorded_changes import UnrecordedChanges
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Cosigner
+from p2pledger.gateway.upstream.client import is_outage
+from p2pledger.gateway.upstream.notices import LINKS_UNKNOWN
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.fhir.pcf import FOREVER_MS
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -110,6 +113,36 @@ class MemberDirectory:
         """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
         enrolled = None if self.enrolment is None else await self.enrolment.enrol_for_read(patient, replies)
         return () if enrolled is None else enrolled.merged
+
+    async def merged_in_emergency(self, patient: str) -> tuple[tuple[str, ...], list[str]]:
+        """Return what `merged` does, or the recorded merges and a warning if the server fails for Patients.
+
+        The failure stands if there is any sign of a further duplicate, who may have forbidden emergency access.
+        """
+        if self.enrolment is None:
+            return (), []
+        enrolment = replace(self.enrolment, seen=[])
+        try:
+            enrolled = await enrolment.enrol_for_read(patient)
+        except RequestError as failure:
+            pid = await self.pid_at(self.custodian.organisation, self.people, patient) if is_outage(failure) else None
+            if pid is None:
+                raise
+            merged = await self._recorded_merges(pid)
+            names = [x for one in (pid, *merged) for x in await self.custodian.identifiers(PID_SYSTEM, one.hex())]
+            others = tuple(merged.values())
+            if await enrolment.suspects_new_link((patient, *others), names):
+                raise
+            return others, [LINKS_UNKNOWN]
+        return () if enrolled is None else enrolled.merged, []
+
+    async def _recorded_merges(self, pid: bytes) -> dict[bytes, str]:
+        """Return by pid the FHIR ids of the identities that the chain has merged with this one."""
+        chart = await self.chart(pid)
+        pids = {one.pid for one in chart.held.identities} - {one.pid for one in chart.judge.unconfirmed}
+        ids = {one: await self.custodian.identifier(self.people, one) for one in sorted(pids - {pid})}
+        ours = self.custodian.organisation
+        return {one: name for one, name in ids.items() if name and await self.pid_at(ours, self.people, name) == one}
 
     async def links_found(self) -> int:
         """Return a number that grows whenever any Patient is seen with a new merge link, or is recorded late."""

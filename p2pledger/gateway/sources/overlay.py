@@ -283,8 +283,8 @@ class OverlayReader:
         Each record is decided, and logged, under its own patient's identity. An export fetches a chart in batches, and
         passes each as `fetched` in place of the search's results.
         """
-        requester, warnings = await self.authoriser.requester(query), list[str]()
-        others = await self.authoriser.merged(query, requester, patient)
+        requester = await self.authoriser.requester(query)
+        others, warnings = await self.authoriser.merged_with_warnings(query, requester, patient)
         warnings += await self.authoriser.merge_warnings(query, requester, others if fetched is None else ())
         merged, is_alone = others, fetched is not None or tuple(resource_types) == ("Patient",)
         if tuple(resource_types) != ("Patient",) and self.authoriser.directory.unrecorded.lacks_charts(patient):

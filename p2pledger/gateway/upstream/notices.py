@@ -17,6 +17,9 @@ CLOSED_BY_MERGE = (
     "This answer may be incomplete: a merged chart is closed, because the patient has restricted a part of her other "
     "chart. She can reopen it. In an emergency, break the glass."
 )
+LINKS_UNKNOWN = (
+    "Patient records could not be retrieved, so a recent merge or separation of charts may be missing from this answer."
+)
 ONLY_LATEST = "Earlier versions of stays are shown only to readers who may see all sensitive records."
 _INCOMPLETE = frozenset(
     {"incomplete", "suppressed", "forbidden", "too-costly", "timeout", "transient", "throttled", "exception"}

@@ -7,12 +7,13 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.gateway.upstream.notices import outage_warning
-from tests.unit.gateway.enrolling import hospital_in
+from p2pledger.gateway.upstream.notices import LINKS_UNKNOWN, outage_warning
+from tests.unit.gateway.enrolling import hospital_in, link, person
+from tests.unit.gateway.people.test_enrolment import object_with_wallet
 from tests.unit.gateway.place import HospitalServer, ids
 
 ANN = {"reference": "Patient/ann"}
-ALLERGIES, EVERYTHING, SUMMARY = "AllergyIntolerance?patient=ann", "Patient/ann/$everything", "Patient/ann/$summary"
+EVERYTHING, SUMMARY = "Patient/ann/$everything", "Patient/ann/$summary"
 CHART = [
     {"resourceType": "AllergyIntolerance", "id": "nuts", "patient": ANN, "recorder": {"reference": "Practitioner/doc"}},
     {"resourceType": "Practitioner", "id": "doc"},
@@ -64,6 +65,37 @@ async def test_an_emergency_gets_the_other_types_and_the_name_of_the_missing_one
         assert (await hospital.place.get(EVERYTHING)).status_code == 502
         failing[:] = ["/"]
         assert [(await hospital.in_emergency(one)).status_code for one in (EVERYTHING, SUMMARY)] == [502, 502]
+
+
+@pytest.mark.slow
+async def test_without_patients_an_emergency_goes_by_recorded_merges_and_their_bans(tmp_path, monkeypatch, failing):
+    async with hospital_in(tmp_path, monkeypatch) as hospital:
+        behind = hospital.place.behind
+
+        async def pulses(name):
+            return await hospital.in_emergency(f"Observation?patient={name}")
+
+        for name in ("banned", "unread"):
+            object_with_wallet(hospital, name, btg="never")
+        hospital.has("ann", "twin", "ben", "eve", "new")
+        behind.put(person("ann", link=[link("replaces", "twin")]))
+        behind.put(person("ben", link=[link("replaces", "banned")]))
+        assert [(await pulses(one)).status_code for one in ("ann", "ben", "eve")] == [200, 403, 200]
+
+        for text in ("/Patient?", "/Patient"):
+            failing[:] = [text]
+            assert {*ids(answer := await pulses("ann"))} == {"pulse-ann", "pulse-twin", "incomplete"}
+            assert LINKS_UNKNOWN in answer.text
+        for path in (SUMMARY, EVERYTHING):
+            assert "pulse-ann" in ids(answer := await hospital.in_emergency(path))
+            assert outage_warning("Patient") in answer.text
+        assert [(await pulses(one)).status_code for one in ("banned", "ben", "new")] == [403, 403, 502]
+        assert (await hospital.pulses("ann")).status_code == 502
+
+        behind.put(person("eve", link=[link("replaces", "unread")]))
+        for text in ("/Patient?", "unread"):
+            failing[:] = [text]
+            assert (await pulses("eve")).status_code == 502
 
 
 @pytest.mark.parametrize("status", [429, 503, None])
