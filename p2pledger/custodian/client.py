@@ -99,7 +99,7 @@ from p2pledger.records.wire.details_wire import (
     ListGaps,
     ListRemainingLines,
 )
-from p2pledger.records.wire.discovery_wire import BirthDate, GetBirthDate
+from p2pledger.records.wire.discovery_wire import BirthDate, GetBirthDate, GetIdentity, IdentityReply, SharedIdentity
 from p2pledger.records.wire.enrolment_wire import (
     ENTRIES_MAX,
     WAIT_MS_MAX,
@@ -645,6 +645,10 @@ class CustodianClient:
     async def birth_date(self, pid: bytes) -> str:
         """Return the birth date of one of the organisation's patients, or an empty string if it is unknown."""
         return (await self.links.ask(self.address, GetBirthDate(Bytes16(pid)), BirthDate)).date
+
+    async def identity(self, pid: bytes, systems: Sequence[str]) -> SharedIdentity:
+        """Return a patient's identifiers in these systems and her birth date. Release 0.4.0 raises E_FORMAT."""
+        return (await self.links.ask(self.address, GetIdentity(Bytes16(pid), tuple(systems)), IdentityReply)).identity
 
     async def check_policies(
         self, reader: AccountKey, requests: Sequence[AccessRequest], cosigners: tuple[AccountKey, ...] = ()

@@ -40,9 +40,7 @@ class SharedIdentities:
 
     def shared(self, identifiers: Collection[Identifier]) -> list[Identifier]:
         """Return those identifiers that are in a shared system and can tell people apart, in one spelling."""
-        bare = dict.fromkeys((system.removesuffix("/"), value) for system, value in identifiers)
-        usable = (one for one in bare if len(one[1]) <= TEXT_MAX and not is_placeholder(one[1]))
-        return [one for one in usable if one[0] in self._systems]
+        return [one for one in _usable(identifiers) if one[0] in self._systems]
 
     def typed(self, number: str, birth_date: str) -> SharedIdentity:
         """Return the identity of somebody who has this number in any shared system."""
@@ -51,14 +49,20 @@ class SharedIdentities:
 
     async def of(self, pid: bytes) -> SharedIdentity:
         """Return a patient's shared identifiers and birth date, without any that somebody else has too."""
+        identity = await self.in_systems(pid, self._systems) if self._systems else SharedIdentity()
+        return identity if identity.identifiers else SharedIdentity()
+
+    async def in_systems(self, pid: bytes, systems: Collection[str]) -> SharedIdentity:
+        """Like `of`, but for these systems and in their spelling. A gateway can share others with each member."""
+        spelt = {one.removesuffix("/"): one for one in systems}
 
         def read() -> SharedIdentity:
             identifiers, born = self._describe(pid)
             with self._tables.reading() as rows:
-                own = [one for one in identifiers if not ReviewRows(rows).is_shared(one, pid)]
-            return SharedIdentity(tuple(own[:IDENTIFIERS_MAX]), born if own else "")
+                own = [one for one in identifiers if one[0] in spelt and not ReviewRows(rows).is_shared(one, pid)]
+            return SharedIdentity(tuple((spelt[system], value) for system, value in own[:IDENTIFIERS_MAX]), born)
 
-        return await trio.to_thread.run_sync(read) if self._systems else SharedIdentity()
+        return await trio.to_thread.run_sync(read)
 
     async def birth_date(self, pid: bytes) -> str:
         """Return a patient's birth date, or an empty string if it is unknown."""
@@ -98,7 +102,7 @@ class SharedIdentities:
         resource = patient_resource(self._vault, self._vault.chart(pid))
         with self._tables.reading() as rows:
             entered, born = IndexRows(rows).identifiers(pid), DetailRows(rows).of(pid).born
-        return self.shared([*entered, *_in_use(resource)]), born or str(resource.get("birthDate") or "")[:10]
+        return _usable([*entered, *_in_use(resource)]), born or str(resource.get("birthDate") or "")[:10]
 
     def _holders(self, identifiers: Collection[Identifier], candidates: Collection[bytes]) -> list[bytes]:
         found = []
@@ -124,6 +128,11 @@ class SharedIdentities:
                     for identifier in self.shared(_in_use(json.loads(self._vault.open_entry(manifest, entry)))):
                         self._in_vault[identifier].add(manifest.pid)
                 self._feed.mark_read(batch_id)
+
+
+def _usable(identifiers: Collection[Identifier]) -> list[Identifier]:
+    bare = dict.fromkeys((system.removesuffix("/"), value) for system, value in identifiers)
+    return [one for one in bare if len(one[1]) <= TEXT_MAX and not is_placeholder(one[1])]
 
 
 def _in_use(patient: Mapping[str, Any]) -> list[Identifier]:

@@ -130,6 +130,8 @@ from p2pledger.records.wire.discovery_wire import (
     DiscoveryRequest,
     FindChart,
     GetBirthDate,
+    GetIdentity,
+    IdentityReply,
     KeepEmergencyNote,
     ReadEmergencyNote,
 )
@@ -459,6 +461,8 @@ class CustodianDispatcher:
                 return await self._discovery.confirm(caller.key, request.question)
             case GetBirthDate():
                 return BirthDate(await self.identities.birth_date(request.pid))
+            case GetIdentity():
+                return IdentityReply(await self.identities.in_systems(request.pid, request.systems))
             case KeepEmergencyNote():
                 await self.summaries.keep(request)
                 return Done()

@@ -18,6 +18,7 @@ from p2pledger.records.wire.discovery_wire import (
     ConfirmChart,
     FindChart,
     GetBirthDate,
+    GetIdentity,
     KeepEmergencyNote,
     ReadEmergencyNote,
 )
@@ -123,7 +124,7 @@ _TABLE = (
     (wire.ProposeConsent | wire.ProposeEnd | wire.ListProposed, OWN | PATIENT, FAILS),
     (wire.ProposeUpstreamConsent, OWN, FAILS),
     # Patients, their keys and their proxies
-    (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers | GetBirthDate, OWN, ANSWERED),
+    (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers | GetBirthDate | GetIdentity, OWN, ANSWERED),
     (EnrolPatients | EnrolWithDetails | EnrolForRead | EnrolInEmergency | ListWaitingPatients, OWN, ANSWERED),
     (IdentifyPatient, OWN, FAILS),
     (ExchangeSpareKeys, OWN | PATIENT, FAILS),

@@ -20,7 +20,7 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.moved import names_of
-from p2pledger.primitives.errors import Rejected
+from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.service.http.errors import RequestError
 from p2pledger.service.http.federation_wire import (
@@ -42,14 +42,12 @@ class Demographics:
 
     directory: MemberDirectory
     upstream: Upstream | None
-    """None in vault mode, where the patient index has the identifiers."""
+    """None in vault mode, where the vault service has the identifiers."""
 
     async def of(self, patient: str, systems: Collection[str]) -> tuple[tuple[_Identifier, ...], str]:
         """Return the patient's identifiers in these systems, and the birth date if it is known. Raises RequestError."""
         if self.upstream is None:
-            known, birth_date = await self.directory.identifiers(f"{self.directory.people}|{patient}"), ""
-            with suppress(Rejected):  # A vault service of release 0.4.0 does not tell.
-                birth_date = await self.birth_date(patient)
+            known, birth_date = await self._in_vault(patient, systems)
         else:
             item = await _patient(self.upstream, patient)
             known, birth_date = ((), "") if item is None else (_identifiers(item), _birth_date(item))
@@ -61,9 +59,24 @@ class Demographics:
         if self.upstream is not None:
             item = await _patient(self.upstream, patient)
             return "" if item is None else _birth_date(item)
-        custodian = self.directory.custodian
-        pid = await self.directory.pid_at(custodian.organisation, self.directory.people, patient)
-        return await custodian.birth_date(pid or _NO_PID)
+        return await self.directory.custodian.birth_date(await self._pid(patient))
+
+    async def _in_vault(self, patient: str, systems: Collection[str]) -> tuple[tuple[_Identifier, ...], str]:
+        """Return the identifiers in the identifier table and in the vault's Patient resource, and the birth date."""
+        listed = await self.directory.identifiers(f"{self.directory.people}|{patient}")
+        try:
+            identity = await self.directory.custodian.identity(await self._pid(patient), [*systems])
+        except Rejected as error:
+            if error.code is not Code.E_FORMAT and not any(system in systems for system, _ in listed):
+                raise
+            with suppress(Rejected):  # A vault service of release 0.4.0 does not tell the date either.
+                return listed, await self.birth_date(patient)
+            return listed, ""
+        return tuple(dict.fromkeys((*listed, *identity.identifiers))), identity.birth_date
+
+    async def _pid(self, patient: str) -> bytes:
+        directory = self.directory
+        return await directory.pid_at(directory.custodian.organisation, directory.people, patient) or _NO_PID
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,6 +79,23 @@ class BirthDate(Record, frozen=True, tag=384):
     date: _Text
 
 
+class GetIdentity(Record, frozen=True, tag=395):
+    """Get what another member needs to find a patient. For the own gateways. Reply: IdentityReply.
+
+    Release 0.4.0 refuses it.
+    """
+
+    pid: Bytes16
+    systems: tuple[_Text, ...]
+    """The identifier systems that the gateway shares with that member."""
+
+
+class IdentityReply(Record, frozen=True, tag=395):
+    """A patient's identifiers from the identifier table and from her Patient resource, and her birth date."""
+
+    identity: SharedIdentity
+
+
 class KeepEmergencyNote(Record, frozen=True, tag=256):
     """Store the calling patient's emergency note in place of her earlier one. Reply: Done, once it is durable."""
 
@@ -103,5 +120,7 @@ class EmergencyNote(Record, frozen=True, tag=257):
     made_ms: Millis = Millis(0)
 
 
-DiscoveryRequest: TypeAlias = FindChart | ConfirmChart | GetBirthDate | KeepEmergencyNote | ReadEmergencyNote
-DiscoveryReply: TypeAlias = ChartFound | BirthDate | EmergencyNote
+DiscoveryRequest: TypeAlias = (
+    FindChart | ConfirmChart | GetBirthDate | GetIdentity | KeepEmergencyNote | ReadEmergencyNote
+)
+DiscoveryReply: TypeAlias = ChartFound | BirthDate | IdentityReply | EmergencyNote
