@@ -17,6 +17,7 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.break_glass import refusal, refusal_by_merge
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
+from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN, requester_of
 from p2pledger.gateway.disclosure.timing import DecisionTiming
@@ -24,6 +25,7 @@ from p2pledger.gateway.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FO
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.labels.stays import like_reduced
 from p2pledger.gateway.people.directory import PeopleDirectory
+from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters, Slice
@@ -86,6 +88,7 @@ from p2pledger.service.http.errors import Fault, RequestError
 T = TypeVar("T")
 _FROM_A_COPY = "may come from a copy, which can lack the newest, and withholds any that a restriction might cover"
 _PARTLY_OPEN = "Records are missing, because this chart takes several accesses, and some were denied."
+_NO_PATIENT = "This patient is registered, but the vault has no Patient record of hers that you may see."
 _NO_LAST_UPDATED = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
 _CLASSES_LIMITED = (
     "Types without a consent class of their own, such as Invoice, Flag or Media, may be missing, because the consent "
@@ -118,6 +121,11 @@ class VaultCustodian:
     """Whether the custodian is a different organisation from the one that runs the gateway."""
     links: TableLinks | None = None
     """Checks that its patient is ours. None for the vault whose records say who our patient is."""
+
+    @property
+    def is_primary(self) -> bool:
+        """Whether this is our own vault in vault mode, in which every patient of ours has her chart."""
+        return not self.is_foreign and self.links is None
 
     @property
     def may_be_from_replica(self) -> bool:
@@ -436,11 +444,13 @@ class VaultReader:
             raise RequestError(_NO_LAST_UPDATED)
         LocalSearch.of(resource_types[0], filters)  # Refuses an unsupported search before anything is logged.
         requester = await self._requester(query)
-        readable, warnings = await self._list_or_refuse(query, requester, patient, resource_types)
+        readable, chart_grant, warnings = await self._list_or_refuse(query, requester, patient, resource_types)
         if tuple(resource_types) != ("Patient",):
             readable += await self._of_duplicates(query, requester, patient)
             warnings += {_PARTLY_OPEN for one in readable if one.is_partial}
-        chart_grants = [self._grant(requester, readable[0])]  # An empty result is logged too.
+        elif all(one.record.resource_type != "Patient" for one in readable):
+            warnings.append(_NO_PATIENT)
+        chart_grants = [chart_grant]  # An empty result is logged too.
         timeouts_s = {vault.custodian.organisation: vault.timeout_s for vault in self.vaults}
         open_records = partial(self._open, query, requester, patient)
         search = VaultSearch(query, requester, resource_types[0], filters, open_records, chart_grants, timeouts_s)
@@ -450,12 +460,13 @@ class VaultReader:
 
     async def _list_or_refuse(
         self, query: RecordQuery, requester: Requester, patient: str, resource_types: Sequence[str]
-    ) -> tuple[list[Readable], list[str]]:
-        """Return what the reader may read of a chart, with warnings about what may be missing, or refuse."""
+    ) -> tuple[list[Readable], Grant, list[str]]:
+        """Return what the reader may read of a chart, a grant for it, and why records may be missing, or refuse."""
         readable, missing = await self._readable(query, requester, patient)
         if not readable and _SOMEBODY_ELSE in missing.values():
             raise RequestError(DOUBTFUL)
-        if not readable:
+        empty = await self._empty_charts(query, requester, patient, missing)
+        if not readable and not empty:
             # An empty list names merged identities only if the merge is why it is empty.
             is_closed = query.is_about(patient) and any(
                 self.sessions.merged(requester, vault.custodian, pid) for vault, pid in await self._charts(patient)
@@ -471,13 +482,35 @@ class VaultReader:
             warnings.append(_PARTLY_OPEN)
         if query.caller.patient is not None and await self._merged(requester, patient):
             warnings.append(MERGED_NOT_COVERED)
-        return readable, [*warnings, *await self._doubts(requester, readable, resource_types)]
+        grant = self._grant(requester, readable[0]) if readable else next(iter(empty.values()))
+        return readable, grant, [*warnings, *await self._doubts(requester, readable, empty, resource_types)]
 
-    async def _doubts(self, requester: Requester, readable: Sequence[Readable], types: Sequence[str]) -> list[str]:
+    async def _empty_charts(
+        self, query: RecordQuery, requester: Requester, patient: str, missing: Collection[str]
+    ) -> dict[str, Grant]:
+        """Return a grant, by the custodian's name, for each chart that was just listed as open but empty."""
+        return {
+            vault.name: Grant(Basis.DECISION, access.pid, requester.purpose, (access.access_id,))
+            for vault in self.vaults
+            if query.is_about(patient) and vault.is_primary and vault.name not in missing
+            if (pid := await self.directory.pid_at(vault.custodian.organisation, vault.people, patient))
+            if (access := self.sessions.empty_access(requester, vault.custodian, pid))
+        }
+
+    async def _own_chart(self, vault: VaultCustodian, pid: bytes) -> PatientChart | None:
+        """Return what decides access to a chart in the primary vault. A replica cannot say that it is empty."""
+        if not vault.is_primary or vault.may_be_from_replica or not isinstance(self.directory, MemberDirectory):
+            return None
+        return await PatientChart.of(self.directory, pid, "AllergyIntolerance")
+
+    async def _doubts(
+        self, requester: Requester, readable: Sequence[Readable], empty: Mapping[str, Grant], types: Sequence[str]
+    ) -> list[str]:
         """Return the warnings for what these records' custodians withhold in doubt, or because of a merge."""
         warnings = list[str]()
         for vault in (one for one in self.vaults if not one.may_be_from_replica):
             pid = next((one.ticket.pid for one in readable if one.custodian is vault.custodian), None)
+            pid = empty[vault.name].pid if vault.name in empty else pid
             if pid is None or requester.purpose in ("BTG", *proxies.READING):
                 continue
             try:
@@ -526,7 +559,7 @@ class VaultReader:
     ) -> AsyncIterator[Page]:
         """Yield a patient's records of these types in parts, each with its proof. Raise what `search` does."""
         requester = await self._requester(query)
-        readable, warnings = await self._list_or_refuse(query, requester, patient, resource_types)
+        readable, chart_grant, warnings = await self._list_or_refuse(query, requester, patient, resource_types)
         found = [one for one in readable if one.record.resource_type in resource_types]
         for start in range(0, len(found) or 1, _EXPORT_BATCH_SIZE):
             part = {_version_key(one): one for one in found[start : start + _EXPORT_BATCH_SIZE]}
@@ -535,7 +568,7 @@ class VaultReader:
                 opened, warnings = [one for one in opened if one.item.place != STORED_FILE], [*warnings, _NOT_EXPORTED]
             files = (f"Binary/{name}" for one in opened for name in linked_files(one.item))
             self.locator.note_ids(query, patient, files)
-            chart_grants = [self._grant(requester, one) for one in ([*part.values()] or readable)[:1]]
+            chart_grants = [self._grant(requester, one) for one in [*part.values()][:1]] or [chart_grant]
             yield gate.select_granted(query, [*filter(is_wanted, opened)], grants=chart_grants).with_warnings(warnings)
 
     async def allowed_versions(self, query: RecordQuery, patient: str) -> set[str]:
@@ -579,7 +612,9 @@ class VaultReader:
 
         try:
             is_settled = links is None or await links.ask_source(query, patient)
-            records: Sequence[Readable] = await self.sessions.records(requester, vault.custodian, chart, query.now_ms)
+            records: Sequence[Readable] = await self.sessions.records(
+                requester, vault.custodian, chart, query.now_ms, partial(self._own_chart, vault, chart[1])
+            )
             if links is None or is_settled or not records or await links.compare_record(query, patient, read_patient):
                 return records, ""
         except RequestError as failure:

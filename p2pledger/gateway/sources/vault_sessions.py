@@ -5,7 +5,7 @@ too: by the validators, or with `vault.own_keys` by our own node. Only encrypted
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,11 +21,13 @@ from p2pledger.custodian.client import ChartListing, CustodianClient, Requestabl
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.leases.lease import NO_VERDICT
 from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
 from p2pledger.gateway.time_limits import ExtraTimeLock, allow_time_for
+from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK
 from p2pledger.health.fhir.compartments import RELATED_CLASSES
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
@@ -57,6 +59,7 @@ _RECENT_CHARTS = 16
 """How many of a reader's charts are checked for a record whose id none of them listed."""
 _Key = tuple[bytes, str, bytes, bytes, bytes | None]
 """A reader's account, the purpose, the custodian, the pid and the colleague who cosigns."""
+_LoadChart = Callable[[], Awaitable[PatientChart | None]]
 
 
 class CannotCosign(Exception):
@@ -105,6 +108,16 @@ class Readable(Value, frozen=True):
     """Whether the chart needs several accesses, of which the chain has denied some."""
 
 
+class EmptyAccess(Value, frozen=True):
+    """An allowed access to a chart that has no record for the reader, as that of a newly admitted patient."""
+
+    pid: bytes
+    access_id: bytes
+    until_ms: int
+    merged: Sequence[bytes]
+    """The identities that the chain has merged with this one, which an empty list does not name."""
+
+
 @dataclass(slots=True)
 class _Session:
     """One reader's accesses to one chart."""
@@ -120,6 +133,7 @@ class _Session:
     """The identities that the chain has merged with this one."""
     doubts: DoubtsReply | None = None
     """What the list lacks in doubt or because of a merge. None if the custodian has yet to be asked."""
+    empty: EmptyAccess | None = None
     lock: ExtraTimeLock = field(default_factory=ExtraTimeLock)
     checks_begun: int = 0
     last_check: int = 0
@@ -136,11 +150,17 @@ class VaultSessions:
         self._batches, self._holders = ReleaseBatches(), HolderChoice()
 
     async def records(
-        self, requester: Requester, custodian: CustodianClient, patient: tuple[str, bytes], now_ms: int
+        self,
+        requester: Requester,
+        custodian: CustodianClient,
+        patient: tuple[str, bytes],
+        now_ms: int,
+        load_chart: _LoadChart | None = None,
     ) -> tuple[Readable, ...]:
         """Return what the reader may read of a chart now, given its patient's id and pid. A denial is logged.
 
         Concurrent requests share a check, but none uses a check that began before it arrived.
+        `load_chart` supplies the consents with which an empty chart is told from a closed one: see `empty_access`.
         """
         name, pid = patient
         session = self._sessions.setdefault(_key(requester, custodian, pid), _Session(custodian, name))
@@ -149,7 +169,7 @@ class VaultSessions:
             if session.last_check <= arrived or not session.records:
                 session.checks_begun += 1
                 held = len(session.records)
-                await self._check(requester, session, pid, now_ms)
+                await self._check(requester, session, pid, now_ms, load_chart)
                 session.last_check = session.checks_begun
                 if len(session.records) > held:
                     self._make_room()
@@ -169,6 +189,11 @@ class VaultSessions:
         session = self._sessions.get(_key(requester, custodian, pid))
         return () if session is None else session.merged
 
+    def empty_access(self, requester: Requester, custodian: CustodianClient, pid: bytes) -> EmptyAccess | None:
+        """Return the reader's access if `records` last found the chart open, but without a record to show."""
+        session = self._sessions.get(_key(requester, custodian, pid))
+        return None if session is None else session.empty
+
     async def doubts(self, requester: Requester, custodian: CustodianClient, pid: bytes) -> DoubtsReply:
         """Return what the last list from `records` lacks, as far as the custodian's release can tell."""
         session = self._sessions.get(_key(requester, custodian, pid)) or _Session(custodian, "")
@@ -180,26 +205,52 @@ class VaultSessions:
             )
             return session.doubts
 
-    async def _check(self, requester: Requester, session: _Session, pid: bytes, now_ms: int) -> None:
+    async def _check(
+        self, requester: Requester, session: _Session, pid: bytes, now_ms: int, load_chart: _LoadChart | None
+    ) -> None:
         """Keep the session's accesses if they are valid and cover exactly what is allowed, or else request new ones."""
-        is_valid = now_ms < session.until_ms and await self._still_allowed(requester, session.records)
+        accesses = {one.ticket.access_id for one in session.records}
+        is_valid = now_ms < session.until_ms and await self._still_allowed(requester, accesses)
         custodian, known = session.custodian, session.stamp if is_valid else b""
         listing = await listing_of(requester, custodian, pid, known)
         if (listed := listing.parts) is None:
             return
         allow_time_for(sum(len(one.records) for one in listed))
         parts = [*filter(None, (served_part(requester, one) for one in listed))]
+        empty = None
         # A service of release 0.3.0 gives no stamp, and does not say why a list is empty.
         if is_valid and (listing.only_adds or not (listed or listing.stamp)):
             session.records = await self._with_new_records(requester, session, pid, parts)
         elif not (is_valid and _has_same_records(requester, parts, session.records)):
             session.records, session.until_ms = (), 0
-            session.records = await self._request_access(requester, pid, custodian, parts, listing)
+            if not parts and listing.stamp and load_chart is not None:
+                is_current = session.empty and now_ms < session.empty.until_ms and listing.stamp == session.stamp
+                empty = await self._open_empty(requester, session.empty if is_current else None, load_chart)
+            if empty is None:
+                session.records = await self._request_access(requester, pid, custodian, parts, listing)
             session.until_ms = requester.not_after_ms if session.records else 0
-        session.stamp, session.merged = listing.stamp, listing.merged
+        session.stamp, session.merged, session.empty = listing.stamp, (empty or listing).merged, empty
         # Only a request that declares its visits and authors gets past a restriction of some.
         is_restricted = any(one.declared or needed(one.card, one.index) for one in listed)
-        session.doubts = None if is_restricted or listing.merged else DoubtsReply()
+        session.doubts = None if is_restricted or listing.merged or empty else DoubtsReply()
+
+    async def _open_empty(
+        self, requester: Requester, held: EmptyAccess | None, load_chart: _LoadChart
+    ) -> EmptyAccess | None:
+        """Keep or request an access to an ordinary record that any chart might have. Return None if it is closed.
+
+        This depends only on the consents, so a chart whose records are all hidden looks like one that has none.
+        """
+        if held is not None and await self._still_allowed(requester, {held.access_id}):
+            return held
+        if (chart := await load_chart()) is None:
+            return None
+        rules = await chart.rules.with_policies(requester, chart.ordinary)
+        if not rules.predict(requester, chart.ordinary):
+            return None
+        decided = await self._decisions.decide(requester, rules.plan(requester, chart.ordinary), may_wait=False)
+        merged = [other.pid for height, other in rules.held.merged if height != AFTER_EVERY_BLOCK]
+        return EmptyAccess(chart.pid, decided.access_ids[0], requester.not_after_ms, merged) if decided.places else None
 
     async def _with_new_records(
         self, requester: Requester, session: _Session, pid: bytes, parts: Sequence[RequestableRecords]
@@ -217,10 +268,10 @@ class VaultSessions:
         )
         return (*kept, *new)
 
-    async def _still_allowed(self, requester: Requester, records: Sequence[Readable]) -> bool:
-        """Return False if the node now denies an access to these records. If it cannot tell, the validators will."""
+    async def _still_allowed(self, requester: Requester, accesses: Collection[bytes]) -> bool:
+        """Return False if the node now denies one of these accesses. If it cannot tell, the validators will."""
         ledger = self._ledgers.of(requester.keys.signing)
-        for access_id in {one.ticket.access_id for one in records}:
+        for access_id in accesses:
             with suppress(*FAULTS):
                 if await ledger.recheck_access(access_id) not in (Code.OK, *NO_VERDICT):
                     return False

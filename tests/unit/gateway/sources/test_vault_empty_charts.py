@@ -1,0 +1,62 @@
+"""A vault's patient who has no records yet has an empty chart, and not a closed one."""
+
+import pytest
+
+from p2pledger.custodian.patients.index import PeopleTable, Person
+from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException
+from p2pledger.health.enrolment.merges import PatientMerge
+from p2pledger.primitives.errors import Code
+from p2pledger.records.audit.disclosures import AccessStatement
+from tests.support.health.world import BERG, PATIENT, PID
+from tests.support.ledger.ledger import id16, key
+from tests.unit.gateway.disclosure.test_vault_break_glass import BTG, HIV
+from tests.unit.gateway.sources.test_vault_ids import BEN, statuses
+from tests.unit.gateway.two_hospitals import matches, warnings
+from tests.unit.gateway.vaults import SYSTEM, finding, vault_place
+
+pytestmark = pytest.mark.slow
+SEARCH = "Observation?patient=ann"
+
+
+async def shown(place, path=SEARCH, **headers):
+    answer = await place.ask("GET", path, **headers)
+    assert answer.status_code == 200, answer.text
+    return matches(answer), warnings(answer)
+
+
+async def test_a_chart_is_empty_until_it_has_a_visible_record(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        assert await shown(place) == await shown(place, "Patient/ann/$everything") == ([], [])
+        assert await statuses(place, "Patient/ann/$summary", "Observation?patient=nobody") == [200, 403]
+        found, (warning,) = await shown(place, "Patient?identifier=ann")
+        assert not found and "is registered" in warning
+        await place.take(finding("virus", **HIV))
+        assert await shown(place) == ([], [])
+        await place.take(finding("weight"))
+        assert await shown(place) == (["weight"], [])
+
+
+async def test_her_choices_close_an_empty_chart_at_once(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        chain = place.hospital.ward.chain
+        place.hospital.staff("dr-weber,physician,,er")
+        place.claims = {"amr": ["otp"], "auth_time": chain.now_ms // 1000}
+        assert await shown(place) == ([], [])
+        assert chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+        assert await statuses(place, SEARCH) == [403]
+        assert await shown(place, **BTG) == await shown(place, **BTG) == ([], [])
+        assert [AccessStatement.load(one).reason for one in await place.custodian.slips(PID)] == ["unconscious"]
+        assert chain.grant(consent_id=id16("ban"), exceptions=(PolicyException(purposes=("BTG",)),)) == Code.OK
+        assert await statuses(place, SEARCH, **BTG) == [403]
+
+
+async def test_an_empty_chart_has_the_records_of_its_duplicate(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        chain = place.hospital.ward.chain
+        chain.register("ben", "patient", BERG, "Berg")
+        PeopleTable(place.hospital.dispatcher.staff.tables).enter({(SYSTEM, "ben"): Person(id16("Berg"), BEN)})
+        consent = chain.consent(consent_id=id16("of ben"), pid=BEN, compartments=None, labels=(), actor_commits=())
+        assert chain.submit(key("ben"), consent) == chain.submit(BERG, PatientMerge(PID, BEN)) == Code.OK
+        chain.tick()
+        await place.take(finding("weight"))
+        assert await shown(place, "Observation?patient=ben") == (["weight"], [])
