@@ -3,7 +3,7 @@
 import pytest
 
 from p2pledger.custodian.patients.index import PeopleTable, Person
-from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException
+from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.primitives.errors import Code
 from p2pledger.records.audit.disclosures import AccessStatement
@@ -46,7 +46,7 @@ async def test_her_choices_close_an_empty_chart_at_once(tmp_path):
         assert await statuses(place, SEARCH) == [403]
         assert await shown(place, **BTG) == await shown(place, **BTG) == ([], [])
         assert [AccessStatement.load(one).reason for one in await place.custodian.slips(PID)] == ["unconscious"]
-        assert chain.grant(consent_id=id16("ban"), exceptions=(PolicyException(purposes=("BTG",)),)) == Code.OK
+        assert chain.grant(consent_id=id16("ban"), btg="never") == Code.OK
         assert await statuses(place, SEARCH, **BTG) == [403]
 
 
