@@ -241,13 +241,14 @@ class VaultSessions:
 
         This depends only on the consents, so a chart whose records are all hidden looks like one that has none.
         """
-        if held is not None and await self._still_allowed(requester, {held.access_id}):
-            return held
         if (chart := await load_chart()) is None:
             return None
         rules = await chart.rules.with_policies(requester, chart.ordinary)
         if not rules.predict(requester, chart.ordinary):
             return None
+        # Only now, because a consent that this access has used up empties the list whatever was filed since.
+        if held is not None and await self._still_allowed(requester, {held.access_id}):
+            return held
         decided = await self._decisions.decide(requester, rules.plan(requester, chart.ordinary), may_wait=False)
         merged = [other.pid for height, other in rules.held.merged if height != AFTER_EVERY_BLOCK]
         return EmptyAccess(chart.pid, decided.access_ids[0], requester.not_after_ms, merged) if decided.places else None

@@ -60,3 +60,13 @@ async def test_an_empty_chart_has_the_records_of_its_duplicate(tmp_path):
         chain.tick()
         await place.take(finding("weight"))
         assert await shown(place, "Observation?patient=ben") == (["weight"], [])
+
+
+async def test_a_used_up_consent_does_not_make_a_chart_look_empty(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        chain = place.hospital.ward.chain
+        assert chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+        assert chain.grant(consent_id=id16("once"), compartments=None, actor_commits=(), max_uses=1) == Code.OK
+        assert await shown(place) == ([], [])
+        await place.take(finding("weight"))
+        assert await statuses(place, SEARCH) == [403]
