@@ -21,6 +21,7 @@ from p2pledger.custodian.patients.enrolment_sender import TO_CONVERT
 from p2pledger.custodian.patients.index import MISSING, NAMES, IndexRows
 from p2pledger.custodian.patients.merges import TABLE as MERGES
 from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.custodian.staff.account_marks import AccountMarks
 from p2pledger.health import state_keys
@@ -211,15 +212,18 @@ class Comparison:
 
 @dataclass
 class RestoreWatcher:
-    """The vault service's task that compares the database when the service starts, and whenever it is restored."""
+    """The vault service's task that compares the database and the vault at the start, and after each restore."""
 
     ledger: Callable[[], LedgerClient]
     home: Home
     tables: Tables
+    lost: LostRecords
     has_tried: bool = False
     """Whether the first attempt is over. One that fails is repeated."""
     is_held: bool = False
     missing: int = 0
+    _restores: int | None = None
+    """How many restores there had been when the vault was last compared. A command may record one too."""
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -231,13 +235,21 @@ class RestoreWatcher:
                 if is_due:
                     await compare(self.ledger(), self.home, self.tables)
                 self._report(await trio.to_thread.run_sync(self.tables.count, MISSING))
-                is_due, failure, pause_s = False, "", _POLL_S
+                is_due = False
+                await trio.to_thread.run_sync(self._compare_vault)
+                failure, pause_s = "", _POLL_S
             except (P2PLedgerError, trio.TooSlowError, OSError) as error:
                 if failure != type(error).__name__:
                     log.warning("patients_not_compared", reason=str(error))
                 failure, pause_s = type(error).__name__, min(1.5 * pause_s, _RETRY_S_MAX)
             self.has_tried = True
             await trio.sleep(pause_s)
+
+    def _compare_vault(self) -> None:
+        if self.home.state.is_dir() and (restores := self.tables.count(RESTORES)) != self._restores:
+            with home_state(self.home) as state:
+                self.lost.compare(self.home.card.organisation, state)
+            self._restores = restores
 
     def _report(self, missing: int) -> None:
         if missing and not self.missing:

@@ -16,6 +16,7 @@ from p2pledger.custodian.reads.chart_pages import classes_in, page_of
 from p2pledger.custodian.reads.chart_priorities import PRIORITY_CLASSES, ChartPriorities, of_rare_types, origins_of
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.reads.list_progress import ListProgress
+from p2pledger.custodian.reads.lost_records import LostBatch, LostRecords
 from p2pledger.custodian.reads.reader_judge import ReaderJudge
 from p2pledger.custodian.reads.record_safeguards import RecordSafeguards
 from p2pledger.health import state_keys
@@ -41,6 +42,7 @@ from p2pledger.records.staff_access import unknown_record
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.records.wire.custodian_wire import (
+    LOSS_MARK,
     AllowedPart,
     AllowedRecord,
     AllowedReply,
@@ -88,9 +90,15 @@ class ChartLists:
     """
 
     def __init__(
-        self, ledger: Callable[[], LedgerClient], vault: Vault, cards: Cards, custodian: Custodian | None = None
+        self,
+        ledger: Callable[[], LedgerClient],
+        vault: Vault,
+        cards: Cards,
+        custodian: Custodian | None = None,
+        lost: LostRecords | None = None,
     ) -> None:
-        """A failover replica has no `custodian`."""
+        """A failover replica has no `custodian`, and does not know what it has `lost`."""
+        self._lost = lost
         self._ledger, self._vault, self._cards, self._custodian = ledger, vault, cards, custodian
         self._listing = trio.Semaphore(LISTS_MAX)
         self.progress = ListProgress()
@@ -210,8 +218,9 @@ class ChartLists:
         every = (one for each in identities for one in each.consents)
         # A consent loses its labels when the proxy who signed it becomes limited.
         consents = [(one.terms.consent_id, one.is_in_force(setting.time_ms), one.terms.labels) for one in every]
-        reader = judge.who.reader
+        reader, lost = judge.who.reader, await self._lost_batches([one.pid for one in identities])
         facts = (
+            [one.batch_id for one in lost],
             sorted(withheld),
             await ledger.erasures(pid),
             consents,
@@ -223,7 +232,16 @@ class ChartLists:
             setting.default_policy,
             None if reader is None else (reader.did, reader.roles, reader.groups, reader.may_break_glass),
         )
-        return sha256(encode(facts))[:_HALF] + sha256(encode(sorted(batches)))[:_HALF]
+        terms = (LOSS_MARK if lost else b"") + sha256(encode(facts))
+        return terms[:_HALF] + sha256(encode(sorted(batches)))[:_HALF]
+
+    async def _lost_batches(self, pids: Collection[bytes]) -> list[LostBatch]:
+        """Return the batches that these charts lack, except those whose records have all been erased."""
+        lacking = [(one, await self._erased_of(one.batch_id)) for one in await self._lacking(pids)]
+        return [one for one, erased in lacking if not all(map(erased.has, range(one.count)))]
+
+    async def _lacking(self, pids: Collection[bytes]) -> list[LostBatch]:
+        return [] if self._lost is None else await trio.to_thread.run_sync(self._lost.of, pids)
 
     async def _preview(self, judge: ReaderJudge, request: _Listing, manifests: Sequence[Manifest]) -> AccessPreview:
         safeguards = await RecordSafeguards.of(judge, request.purpose, self._custodian, self._vault, self.wholes)
@@ -238,6 +256,8 @@ class ChartLists:
     ) -> PageReply:
         """Return some of the records that the reader would be allowed. Raises Unavailable or StoreError."""
         wanted = {name for window in request.windows for name in classes_in(window)}
+        if await self._lost_batches([request.pid]):  # An empty list must not read as "none recorded".
+            coverage = {name: "limited" if level == "full" else level for name, level in coverage.items()}
         async with self._listing:
             chart, manifests = await self._chart(request.pid)
             chart = replace(chart, entries=tuple(one for one in chart.entries if one.resource_class in wanted))
@@ -341,6 +361,9 @@ class ChartLists:
             for entry in chart.entries
             if not (withheld and str(entry.ref) in withheld) and not erased[entry.ref.batch_id].has(entry.ref.index)
         }
+        for lost in [] if with_earlier else await self._lacking([pid]):
+            for ref in lost.superseded:
+                available.pop(ref, None)
         # A reduced copy goes with its original, as soon as that is superseded, withheld or erased.
         entries = (one for one in available.values() if one.original is None or one.original in available)
         return replace(chart, entries=tuple(entries)), manifests

@@ -39,6 +39,7 @@ from p2pledger.custodian.reads.coverage import CoverageQuery
 from p2pledger.custodian.reads.deciding_state import NOBODY, check_on_copy, own_consents, own_patient, own_row
 from p2pledger.custodian.reads.external_readers import ReaderDirectory
 from p2pledger.custodian.reads.judge_requests import JudgeRequests
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.reads.proxy_requests import ProxyRequests
 from p2pledger.custodian.reads.record_filters import RecordFilters, SearchableElements
 from p2pledger.custodian.reads.record_ids import RecordIds
@@ -234,7 +235,7 @@ class CustodianDispatcher:
         self.staff = Staff(ledger, wallet, tables, staff_list)
         self.patients = PatientRegistry(tables, ledger, custodian)
         label_files = LabelFiles(labels, tables, tables.local)
-        self._lists = ChartLists(ledger, vault, self._cards, custodian)
+        self._lists = ChartLists(ledger, vault, self._cards, custodian, LostRecords(tables, vault))
         self.record_ids = RecordIds(tables, vault, self._lists)
         misfiled = MisfiledRecords(vault, tables, custodian, self.record_ids, ledger)
         self._intake = RecordIntake(

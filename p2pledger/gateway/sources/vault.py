@@ -100,6 +100,7 @@ _EXPORT_BATCH_SIZE = 50
 _IDS_SHARE = 0.25
 """The part of a custodian's timeout that a request waits to learn about shared ids. It waits for the list too."""
 _NO_PID = bytes(16)
+_HAS_LOST = "has lost records or corrections of this patient, so this answer may be incomplete. Ask the patient"
 _SILENT = "does not answer just now"
 _SOMEBODY_ELSE = "has another birth date for this patient, so its records are left out. Have the identifiers checked"
 _UNCOMPARED = "has not confirmed the birth date. Check that its records are this patient's"
@@ -476,6 +477,8 @@ class VaultReader:
         listed = (vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED))
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
         warnings += [f"Records of {name} {_FROM_A_COPY}." for name in copied]
+        lacking = self.sessions.with_losses(requester, patient)
+        warnings += [f"{vault.name} {_HAS_LOST}." for vault in self.vaults if vault.custodian.organisation in lacking]
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
         if any(one.is_partial for one in readable):

@@ -43,7 +43,7 @@ from p2pledger.records.request_scope import needed
 from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.records.wire.custodian_wire import AllowedRecord, DoubtsReply
+from p2pledger.records.wire.custodian_wire import LOSS_MARK, AllowedRecord, DoubtsReply
 from p2pledger.records.wire.search_wire import FetchWithKeys
 from p2pledger.service.http.errors import RequestError
 
@@ -289,6 +289,11 @@ class VaultSessions:
         served = [*filter(None, (served_part(requester, part) for part in parts))]
         found = {found.record.ref: found for found in await self._request_access(requester, pid, one.custodian, served)}
         return tuple(found[ref] for ref in newest_first if ref in found)
+
+    def with_losses(self, requester: Requester, patient: str) -> set[bytes]:
+        """Return the custodians that lacked records of a chart, or of a merged one, when `records` last listed it."""
+        marked = (one for one in self._of_reader(requester) if one.stamp.startswith(LOSS_MARK))
+        return {one.custodian.organisation for one in marked if one.patient == patient}
 
     def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
         """Return the patients whose charts have listed a record for this reader. This only says where to look."""

@@ -690,6 +690,10 @@ class ProposalsReply(Record, frozen=True, tag=37):
     proposals: tuple[ProposedConsent, ...]
 
 
+LOSS_MARK = b"has lost"
+"""How a stamp begins if the vault has lost records of the chart. Released gateways would refuse a further field."""
+
+
 class ChangedReply(Record, frozen=True, tag=201):
     """The reply to ListChanged."""
 
