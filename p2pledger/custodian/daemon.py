@@ -46,6 +46,7 @@ from p2pledger.custodian.service.request_rules import is_answered_in_outages
 from p2pledger.custodian.staff.console_key import console_key
 from p2pledger.custodian.two_machines.machines import require_same_records
 from p2pledger.custodian.two_machines.upkeep import StoreFacts, Upkeep
+from p2pledger.custodian.writes.replica_backlog import SEND_EVERY_S, ReplicaBacklog
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
@@ -279,6 +280,8 @@ class VaultProcess:
         self.replicas = replicas = replicas_of(home, vault)
         self.reload_members()
         self._tables = tables = open_tables(home, custodian_of(home))
+        self._backlog = ReplicaBacklog(tables, vault, replicas)
+        replicas.defer = None if home.config.vault.copies else self._backlog.add
         self._erasures = ErasureRepeater(node, vault, replicas, tables)
         self._eraser = Eraser(node, vault, replicas, partial(copies_of, home))
         self._index = IndexKeeper(vault.index)
@@ -394,6 +397,8 @@ class VaultProcess:
                 for place, briefer in self._briefers.items()
             ],
         }
+        if self.replicas.holders:
+            jobs["replication"] = [partial(repeat, "replication", SEND_EVERY_S, self._backlog.send)]
         if not self.home.config.has_staff_readers:
             del jobs["emergency openings"], jobs["staff checks"]
         return {name: tasks for name, tasks in jobs.items() if tasks}

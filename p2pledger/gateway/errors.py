@@ -14,6 +14,7 @@ from p2pledger.primitives.errors import (
     Unavailable,
 )
 from p2pledger.records.reader import KeysUnavailable
+from p2pledger.records.wire.custodian_wire import TOO_FEW_COPIES
 from p2pledger.service.database.errors import LockBusy
 from p2pledger.service.http.errors import BUSY, Fault, RequestError
 
@@ -48,6 +49,9 @@ NO_SERVICE = Fault(
     503, "transient", "The vault service, its database or the ledger is unavailable. Try again shortly.", retry_s=10
 )
 """The vault service reports all of these with one code, so only the logs say which it is."""
+_NO_REPLICA = Fault(
+    503, "transient", "Too few of the vault's replicas can store this, as vault.copies demands. Try again.", retry_s=10
+)
 NO_STORE = Fault(
     503,
     "transient",
@@ -80,7 +84,7 @@ def fault_of(error: BaseException) -> Fault:
         case ProofError() | KeysUnavailable():
             return NO_LEDGER
         case Unavailable() | PeerFault():
-            return NO_SERVICE
+            return _NO_REPLICA if TOO_FEW_COPIES in str(error) else NO_SERVICE
         case InvalidInput():
             return Fault(400, "invalid", "The request breaks a rule of FHIR or of this gateway.")
     return INTERNAL_ERROR

@@ -336,7 +336,8 @@ class VaultSection(_Section, frozen=True):
     """
     copies: Annotated[int, Meta(ge=0, le=50)] = 0
     """How many durable copies, including this organisation's own, must exist before a record counts as stored. 0 means
-    two if there are replicas and one if not. Raise it to survive the loss of more vaults.
+    two if there are replicas and one if not, except that the vault service goes on filing while no replica answers, and
+    sends the copies later. Set 2 or more to refuse such writes instead.
     """
     own_keys: bool = False
     """Whether this organisation's own gateways get record keys from its vault service instead of the validators. That

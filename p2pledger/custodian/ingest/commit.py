@@ -97,7 +97,7 @@ async def commit_kept(ledger: LedgerClient, vault: Vault, batch_id: bytes, repli
     manifest = await trio.to_thread.run_sync(vault.manifest, batch_id)
     if replicas is not None:
         names = [name for entry in manifest.entries for name in names_of(entry)]
-        await replicas.keep([*names, batch_id])
+        await replicas.keep_new([*names, batch_id])
     succession = await trio.to_thread.run_sync(lambda: list(supersede_operations(manifest, vault)))
     try:
         return await ledger.submit(batch_operation(manifest), *succession)

@@ -306,7 +306,7 @@ class RecordIntake:
         if not uncommitted:
             return
         operations, objects = await trio.to_thread.run_sync(self._operations, uncommitted)
-        await self.replicas.keep([*objects, *uncommitted])
+        await self.replicas.keep_new([*objects, *uncommitted])
         try:
             await ledger.submit(*operations)
         except (Refused, Rejected) as error:

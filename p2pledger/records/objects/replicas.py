@@ -5,9 +5,10 @@ are repaired later. A read tries one copy after another, and if all fail, the er
 verified when it is read: a content object by its hash, and a manifest by decrypting it.
 """
 
+import math
 import secrets
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -23,10 +24,11 @@ from p2pledger.primitives.errors import (
     StoreError,
     Unavailable,
 )
-from p2pledger.primitives.ids import ChainId
+from p2pledger.primitives.ids import ChainId, NodeId
 from p2pledger.records.objects.objects import ObjectStore, checked, is_content
 from p2pledger.records.objects.possession import answer
 from p2pledger.records.wire.connection import VaultAddress, VaultConnection, open_vault
+from p2pledger.records.wire.custodian_wire import TOO_FEW_COPIES
 from p2pledger.records.wire.wire import (
     NAMES_MAX,
     DeleteObject,
@@ -42,6 +44,10 @@ from p2pledger.records.wire.wire import (
 )
 
 _TRY_AGAIN = "the records are not on the chain, so try again when the replicas can be reached"
+_PATIENCE_S, _BYTES_PER_S_MIN = 2.0, 1_000_000
+"""How long a write that can be replicated later waits for each reply. A gateway's whole request has ten seconds."""
+_SKIP_S = 30.0
+"""For how long such writes skip a holder that was too slow, so that they do not queue up behind it."""
 _FAULTS = (Unavailable, PeerFault, Rejected, StoreError)
 Check = Callable[[bytes, bytes], bool]
 """A function that tells whether some bytes are a genuine manifest for a batch id, by trying to decrypt them."""
@@ -108,6 +114,29 @@ class Replicas:
         self.own = own
         self.holders = tuple(holders)
         self._key, self._chain, self._copies, self._is_manifest = key, chain, copies, is_manifest
+        self.defer: Callable[[Sequence[bytes]], None] | None = None
+        """If set, a blocking function that durably notes the batches which a holder must be sent later."""
+        self._skip_until_s = dict[NodeId, float]()
+
+    async def keep_new(self, names: Sequence[bytes]) -> None:
+        """Copy the objects and manifests of batches that are about to be committed.
+
+        With `defer`, our own copy is enough while holders fail. Otherwise this raises like `keep`.
+        """
+        if self.defer is None:
+            await self.keep(names)
+            return
+        missed = list[VaultAddress]()
+
+        async def at(holder: VaultAddress) -> None:
+            if not await self._send_promptly(holder, names):
+                missed.append(holder)
+
+        await self._for_each_holder(at)
+        if missed:
+            for name in names:  # Ours may be the only copy, and its damage may be why the sending failed.
+                await self._own_bytes(name)
+            await trio.to_thread.run_sync(self.defer, [name for name in names if not is_content(name)])
 
     async def keep(self, names: Sequence[bytes], advice: str = _TRY_AGAIN) -> ReplicationResult:
         """Copy these objects from our own store to every holder that is reachable.
@@ -128,7 +157,7 @@ class Replicas:
         copies = 1 + len(self.holders) - len(failures)
         if copies < self._copies:
             reasons = "; ".join(sorted(failures))
-            raise Unavailable(f"only {copies} of {self._copies} copies are durable; {advice}: {reasons}")
+            raise Unavailable(f"only {copies} of {self._copies} {TOO_FEW_COPIES}; {advice}: {reasons}")
         return ReplicationResult(copies, tuple(sorted(failures)))
 
     async def get(self, name: bytes) -> bytes:
@@ -227,7 +256,7 @@ class Replicas:
             there.append(name)
         for holder in self.holders:
             try:
-                mended.sent[holder.name] = await self._complete(holder, there)
+                mended.sent[holder.name] = await self.complete(holder, there)
             except _FAULTS as error:
                 mended.failures.append(_reason(holder, error))
         return mended
@@ -251,7 +280,7 @@ class Replicas:
 
     # One holder
 
-    async def _complete(self, holder: VaultAddress, names: Sequence[bytes]) -> int:
+    async def complete(self, holder: VaultAddress, names: Sequence[bytes]) -> int:
         """Send a holder the objects that it lacks or has corrupted, and return how many there were."""
         sent = 0
         async with self._open(holder) as connection:
@@ -265,6 +294,21 @@ class Replicas:
                         await self._send(connection, name)
                         sent += 1
         return sent
+
+    async def _send_promptly(self, holder: VaultAddress, names: Sequence[bytes]) -> bool:
+        """Send objects to a holder unless it stalls, and return whether it has confirmed them all."""
+        if trio.current_time() < self._skip_until_s.get(holder.node, -math.inf):
+            return False
+        with trio.move_on_after(_PATIENCE_S) as waited, suppress(*_FAULTS):
+            async with self._open(holder) as connection:
+                for name in names:
+                    data = await self._own_bytes(name)
+                    waited.deadline = trio.current_time() + _PATIENCE_S + len(data) / _BYTES_PER_S_MIN
+                    await connection.ask(PutObject(name, data), Done)
+            return True
+        if waited.cancelled_caught:
+            self._skip_until_s[holder.node] = trio.current_time() + _SKIP_S
+        return False
 
     async def _challenge(self, holder: VaultAddress, contents: "dict[bytes, bytes | None]") -> Finding:
         nonce, names = secrets.token_bytes(32), tuple(contents)

@@ -133,6 +133,8 @@ VISIT_OF_ANOTHER = "a record names a visit of another patient"
 BAD_PATCH = "the patch cannot be applied: "
 SUBMITTED_BEFORE = "the chart has a document with this masterIdentifier already"
 """The details of E_FHIR_INVALID that a gateway recognises."""
+TOO_FEW_COPIES = "copies are durable"
+"""The words by which a gateway recognises that a write is unavailable because of the replicas."""
 
 
 class TakeIn(Record, frozen=True, tag=11):

@@ -1,5 +1,6 @@
 """Where the records of a home lie and who keeps copies, by its settings; mistakes are named."""
 
+import dataclasses
 from contextlib import suppress
 from pathlib import Path
 
@@ -97,6 +98,15 @@ def test_records_and_copies_lie_in_the_home_or_in_a_bucket(
         copies_of(home, other).put(sha256(DATA), DATA)
         assert list(own_store(home).names()) == []
         assert list(copies_of(home, other).names()) == [sha256(DATA)]
+
+
+def test_only_the_default_number_of_copies_lets_replication_wait(roots: list[Path]) -> None:
+    home, other = Home.load(roots[0], {}), Home.load(roots[1], {}).card.name
+    for copies in (0, 2):
+        vault = replace(home.config.vault, replicas={other: "127.0.0.1:1"}, copies=copies)
+        process = process_of(dataclasses.replace(home, config=replace(home.config, vault=vault)))
+        assert (process.replicas.defer is not None) == (copies == 0)
+        assert "replication" in process._single_jobs()
 
 
 def test_the_service_signs_with_the_key_that_the_house_has_now(roots: list[Path]) -> None:
