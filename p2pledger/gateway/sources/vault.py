@@ -474,11 +474,11 @@ class VaultReader:
             )
             raise (refusal_by_merge if is_closed else refusal)(query, await self.directory.member(query.caller))
         warnings = [f"{name} {why}." for name, why in sorted(missing.items())]
-        listed = (vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED))
+        listed = [vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED)]
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
         warnings += [f"Records of {name} {_FROM_A_COPY}." for name in copied]
         lacking = self.sessions.with_losses(requester, patient)
-        warnings += [f"{vault.name} {_HAS_LOST}." for vault in self.vaults if vault.custodian.organisation in lacking]
+        warnings += [f"{vault.name} {_HAS_LOST}." for vault in listed if vault.custodian.organisation in lacking]
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
         if any(one.is_partial for one in readable):

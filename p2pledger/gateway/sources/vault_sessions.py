@@ -293,7 +293,8 @@ class VaultSessions:
     def with_losses(self, requester: Requester, patient: str) -> set[bytes]:
         """Return the custodians that lacked records of a chart, or of a merged one, when `records` last listed it."""
         marked = (one for one in self._of_reader(requester) if one.stamp.startswith(LOSS_MARK))
-        return {one.custodian.organisation for one in marked if one.patient == patient}
+        # A warning about a closed chart would reveal that its custodian knows the patient.
+        return {one.custodian.organisation for one in marked if one.patient == patient and (one.records or one.empty)}
 
     def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
         """Return the patients whose charts have listed a record for this reader. This only says where to look."""

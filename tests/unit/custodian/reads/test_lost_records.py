@@ -2,6 +2,7 @@
 
 from contextlib import nullcontext
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -9,8 +10,9 @@ import trio
 from p2pledger.custodian.backup import restore_comparison
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.service.database import Tables
+from p2pledger.health.consent.contracts import ConsentRevoke
 from tests.support.client.readers import CUSTODIAN
-from tests.support.health.world import PID
+from tests.support.health.world import PATIENT, PID
 from tests.support.ledger.ledger import id16
 from tests.unit.gateway.vaults import finding, vault_place
 
@@ -65,3 +67,16 @@ async def test_a_chart_opens_with_a_warning_until_its_lost_batches_are_back(tmp_
             vault.store.put(batch_id, manifest)
         assert await search(place, "Observation") == ({"intact", "corrected"}, False)
         assert await search(place, "AllergyIntolerance") == ({"heparin"}, False)
+
+
+async def test_a_wholly_lost_chart_warns_only_while_it_is_open_to_the_reader(tmp_path, monkeypatch):
+    async with vault_place(tmp_path, sample=False) as place:
+        ward, sessions = place.hospital.ward, place.writing.records.sessions
+        await place.take(ALLERGY)
+        ward.vault.store.delete(*ward.vault.batches())
+        await start_watcher(place, Tables(tmp_path / "office.db", CUSTODIAN), monkeypatch)
+        monkeypatch.setattr(sessions, "with_losses", asked := Mock(wraps=sessions.with_losses))
+        assert await search(place, "AllergyIntolerance") == (set(), True)
+        ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn"))
+        assert (await place.ask("GET", "AllergyIntolerance?patient=ann")).status_code == 403
+        assert sessions.with_losses(*asked.call_args.args) == set(), "another vault's answer must not name this one"
