@@ -17,7 +17,7 @@ from p2pledger.cli.consents.granting import SET_ASIDE, confirmed_grant, submit_g
 from p2pledger.cli.consents.signing import Signing, confirm, fetch_situation, show_preview, signing_options
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Rejected, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.health.fhir.pcf import EndedConsent
@@ -214,6 +214,11 @@ def _reject_foreign_patient(connection: Connection, pid: bytes) -> None:
     from p2pledger.health.identity.directory import decode_identity
 
     key = state_keys.identity(pid)
-    identity = decode_identity(connection.ask(connection.organisation().account, lambda ledger: ledger.current(key)))
+    try:
+        row = connection.ask(connection.organisation().account, lambda ledger: ledger.current(key))
+    except (Unavailable, Rejected) as error:  # The file itself needs no node.
+        say(f"warning: cannot check that {pid.hex()} is your patient: {error}")
+        return
+    identity = decode_identity(row)
     if identity is not None and identity.organisation != connection.home().card.organisation:
         raise InvalidInput(f"{pid.hex()} is registered at another organisation, which must write the names file")

@@ -41,7 +41,7 @@ def period_of(
 
 
 def read_names(path: Path | None, pid: bytes) -> "Names | None":
-    """Read the file of --names, if one was given. Raises InvalidInput unless it was written for this patient.
+    """Read the file of --names, if one was given. Raises InvalidInput if it states another pid.
 
     Another chart's handles match none of her records, and neither the wallet nor the chain could notice that.
     """
@@ -51,14 +51,18 @@ def read_names(path: Path | None, pid: bytes) -> "Names | None":
     if path is None:
         return None
     names = Names.load(read_text(path, NAMES_CHARACTERS_MAX))
-    remedy = f"Nothing was signed. Ask the custodian for the file from 'consent names --pid {pid.hex()}'"
-    if names.pid is None and (names.handles or names.lasting):
-        raise InvalidInput(
-            f"{path} does not say which chart it is for, and another chart's names file would hide nothing. {remedy}. "
-            'A custodian with release 0.4.0 or earlier must add that id to the new file, as "pid"'
-        )
+    command = f"'consent names --pid {pid.hex()}'"
     if names.pid not in (None, pid):
-        raise InvalidInput(f"{path} is the names file of another patient, or from another hospital. {remedy}")
+        raise InvalidInput(
+            f"{path} is the names file of another patient, another hospital or a merged duplicate. Nothing was signed. "
+            f"Ask the custodian for the file from {command}"
+        )
+    if names.pid is None and (names.handles or names.lasting):
+        say(
+            f"warning: cannot check that {path} is for this chart, because names files of release 0.4.0 and earlier "
+            "state no pid. With another patient's or hospital's file, a restriction or an exception hides nothing. "
+            f"Make sure that this custodian wrote the file with {command}"
+        )
     return names
 
 

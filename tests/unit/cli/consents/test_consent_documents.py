@@ -267,9 +267,9 @@ def test_months_are_spelled_by_year_and_month(town, patient, months):
 
 def test_labels_are_granted_by_their_codes(town, doctor):
     """F-05: a code brings along the labels below it, and those that records have only because of it."""
-    pid = bytes.fromhex(town.enrol("coded.wallet", "patient"))
+    town.enrol("coded.wallet", "patient")
     handles = {code: bytes([number]) * 16 for number, code in enumerate(sorted({"R", "r", *SENSITIVE}))}
-    file = town.file("coded.names", Names({}, {f"label/{code}": one for code, one in handles.items()}, pid=pid).dump())
+    file = town.file("coded.names", Names({}, {f"label/{code}": one for code, one in handles.items()}).dump())
     grant = ("consent", "grant", "--actor", f"person:{doctor}", "--purpose", "TREAT", "--everything", "--for", "1d")
     grant += tuple(town.as_person("coded.wallet"))
     assert "needs --names" in said(run(*grant, "--label", "SUD", expect=2))
