@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from p2pledger.client.ledger import Receipt
+    from p2pledger.custodian.ingest.fhir_patients import Mismatch
     from p2pledger.custodian.ingest.heirs import HeirRelabeller
     from p2pledger.custodian.ingest.pipeline import IngestRun
     from p2pledger.custodian.ingest.seal import PreparedBatch
@@ -87,8 +88,9 @@ class TerminalOperator:
     def progress_bar(self, title: str) -> "AbstractContextManager[Progress]":
         return progress_bar(title)
 
-    def confirm_patient(self, mismatch: str) -> None:
-        _confirm_same_patient(mismatch, self.yes)
+    def confirm_patient(self, mismatch: "Mismatch") -> None:
+        is_warning_enough = not mismatch.is_contradiction and not sys.stdin.isatty()
+        _confirm_same_patient(mismatch.message, self.yes or is_warning_enough)
 
     def confirm_documents(
         self, vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]", registered: "PatientIdentity"

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
 from p2pledger.health.fhir.file_contents import patients_in
@@ -26,7 +26,7 @@ def check_cda_patients(
 ) -> PatientCheck:
     """Compare the documents in incoming records with the chart. Raises like `Vault.chart`.
 
-    Patient resources and the registration decide. Where they have nothing to compare, other CDA documents do.
+    Patient resources decide. Where they have nothing to compare, other CDA documents do, and then the registration.
     """
     incoming, result = dict[PatientIdentity, str](), PatientCheck()
     for item in items:
@@ -35,7 +35,7 @@ def check_cda_patients(
     if not incoming:
         return result
     arriving = (one.data for one in items if one.resource_type == "Patient")
-    patients = [*map(PatientIdentity.of_patient, [*stored_records(vault, pid, "Patient"), *arriving]), *registered]
+    patients = [*map(PatientIdentity.of_patient, [*stored_records(vault, pid, "Patient"), *arriving])]
     documents: list[PatientIdentity] | None = None
     for identity, place in incoming.items():
         if any(one.matches(identity) for one in patients):
@@ -46,13 +46,25 @@ def check_cda_patients(
             result.mismatches.append(
                 f"the patient in {place} has another {found} than the chart of {pid.hex()} has so far"
             )
-        elif not any(one.matches(identity) for one in documents):
-            result.unchecked.append(
-                f"cannot check that {place} is about the patient {pid.hex()}, because no Patient resource or CDA "
-                "document in that chart has an identifier of the same system. Compare the names yourself"
-            )
+        elif not any(one.matches(identity) for one in [*documents, *registered]):
+            differs = f"the patient in {place} differs from the registration of {pid.hex()} in the"
+            if any(_differs_in_both(one, identity) for one in registered):
+                result.mismatches.append(f"{differs} record number and the date of birth")
+            elif found := identity.contradiction_among(registered):
+                result.unchecked.append(f"{differs} {found}. Compare the names yourself")
+            else:
+                result.unchecked.append(
+                    f"cannot check that {place} is about the patient {pid.hex()}, because no Patient resource or CDA "
+                    "document in that chart has an identifier of the same system. Compare the names yourself"
+                )
         documents.append(identity)
     return result
+
+
+def _differs_in_both(one: PatientIdentity, other: PatientIdentity) -> bool:
+    """Return whether an identifier and the date of birth differ. A duplicate or a correction explains only one."""
+    parts = replace(one, birth_date=""), replace(one, identifiers=frozenset())
+    return all(map(other.contradiction, parts))
 
 
 def stored_records(vault: Vault, pid: bytes, kind: str) -> Iterator[bytes]:

@@ -1,11 +1,12 @@
 """Notice FHIR records that may be about somebody other than the patient of the chart.
 
-They are compared with the chart and with the patient's registration, which is all that there is for a new chart.
+They are compared with the chart and with the patient's registration, which is all that there is for a new chart. One
+person can have several FHIR ids, numbers and names, so most differences are only a reason for doubt.
 """
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from p2pledger.custodian.ingest.cda_patients import stored_records
@@ -35,44 +36,64 @@ class IncomingPatient:
     """The Patient resources, if the files have any."""
 
 
-def chart_mismatch(vault: Vault, directory: PatientDirectory, pid: bytes, incoming: IncomingPatient) -> str | None:
-    """Describe why the records may not belong in this chart, or return None. Raises StoreError."""
+@dataclass(frozen=True, slots=True)
+class Mismatch:
+    """Why records may not belong in a chart."""
+
+    message: str
+    is_contradiction: bool = False
+    """Whether they describe somebody else, so that they must not be stored unless the operator confirms them."""
+
+
+def chart_mismatch(
+    vault: Vault, directory: PatientDirectory, pid: bytes, incoming: IncomingPatient, earlier: Sequence[IncomingPatient]
+) -> Mismatch | None:
+    """Compare records with a chart, and with the `earlier` ones that the same run puts there. Raises StoreError."""
     stored = [json.loads(one) for one in stored_records(vault, pid, "Patient")]
-    known = [*stored, _registration(directory, pid)]
+    known = [*stored, _registration(directory, pid), *(patient for one in earlier for patient in one.resources)]
     with directory.tables.reading() as rows:
-        systems = _record_systems(EnrolmentRows(rows, directory.custodian))
-    for patient in incoming.resources:
-        if found := _contradiction(patient, known, systems):
-            return f"Patient/{incoming.name} has another {found} than the chart of {pid.hex()} has so far"
-    with directory.tables.reading() as rows:
-        found = _number_mismatch(EnrolmentRows(rows, directory.custodian), pid, incoming, known)
-    if found or incoming.name == UNKNOWN or any(incoming.name in map("|".join, _numbers(one)) for one in known):
-        return found  # Records that name nobody, or name her by an identifier, have no FHIR id to compare.
-    return patient_mismatch(vault, pid, incoming.name, incoming.server)
+        patients = EnrolmentRows(rows, directory.custodian)
+        systems, by_number = _record_systems(patients), _number_mismatch(patients, pid, incoming, known)
+    by_details = (_details_mismatch(pid, one, known, systems) for one in incoming.resources)
+    found = [*filter(None, (*by_details, by_number))]
+    # Records that name nobody, or name her by an identifier, have no FHIR id to compare.
+    has_id = incoming.name not in (UNKNOWN, *("|".join(number) for one in known for number in _numbers(one)))
+    if has_id and (by_id := patient_mismatch(vault, pid, incoming.name, incoming.server)):
+        found.append(Mismatch(by_id))
+    if earlier:
+        found.append(Mismatch(f"both {earlier[0].name} and {incoming.name} go into the chart of {pid.hex()}"))
+    if not found:
+        return None
+    return Mismatch("; ".join(dict.fromkeys(one.message for one in found)), any(one.is_contradiction for one in found))
 
 
 def _number_mismatch(
     patients: EnrolmentRows, pid: bytes, incoming: IncomingPatient, known: Sequence[Resource]
-) -> str | None:
-    """Describe how the records' record number differs from the patient's, or whose it is."""
+) -> Mismatch | None:
+    """Describe whose record number the records have, or that it differs from the patient's."""
     systems, hers = _record_systems(patients), {one for patient in known for one in _numbers(patient)}
     system, bar, value = incoming.name.rpartition("|")
     stated = [(system.removesuffix("/"), value), *(one for patient in incoming.resources for one in _numbers(patient))]
-    numbers = {one for one in stated if one[0] and one[0] in systems}
-    if numbers.isdisjoint(hers) and dict(numbers).keys() & dict(hers).keys():
-        return f"the records about {incoming.name} have another record number than the patient {pid.hex()}"
+    numbers = possible = {one for one in stated if one[0] and one[0] in systems}
     if not numbers and all(one.get("id") != incoming.name for one in known):
-        # In a vault, a patient's FHIR id is her record number.
-        numbers = {stated[0]} if bar else {(one, value) for one in systems}
-    holders = {holder for one in numbers for _, holder in patients.holders_of_value(one[1], one[0])}
+        # In a vault, a patient's FHIR id is her record number. Another server's id can equal one by chance.
+        possible = {stated[0]} if bar else {(one, value) for one in systems}
+    holders = {holder for one in possible for _, holder in patients.holders_of_value(one[1], one[0])}
     if holders and holders.isdisjoint((pid, *patients.merges.group(pid))):
-        return f"the records about {incoming.name} have the number of {min(holders).hex()}, not of {pid.hex()}"
+        is_duplicate = any(_are_alike(one, other) for one in incoming.resources for other in known)
+        message = f"the records about {incoming.name} have the number of {min(holders).hex()}, not of {pid.hex()}"
+        return Mismatch(message, is_contradiction=bool(numbers) and not is_duplicate)
+    if numbers.isdisjoint(hers) and dict(numbers).keys() & dict(hers).keys():
+        return Mismatch(f"the records about {incoming.name} have another record number than the patient {pid.hex()}")
     return None
 
 
 def registered_identity(directory: PatientDirectory, pid: bytes) -> PatientIdentity:
-    """Return the numbers and the date of birth with which a patient is registered."""
-    return _identity(_registration(directory, pid))
+    """Return the record numbers and the date of birth with which a patient is registered."""
+    patient = _registration(directory, pid)
+    with directory.tables.reading() as rows:
+        systems = _record_systems(EnrolmentRows(rows, directory.custodian))
+    return _identity(patient, [one for one in _numbers(patient) if one[0] in systems])
 
 
 def _registration(directory: PatientDirectory, pid: bytes) -> Resource:
@@ -89,21 +110,37 @@ def _record_systems(patients: EnrolmentRows) -> set[str]:
     return {one.removesuffix("/") for one in (*patients.details.record_systems(), *in_vault)}
 
 
-def _contradiction(patient: Resource, known: Sequence[Resource], record_systems: set[str]) -> str | None:
-    """Name what a Patient resource contradicts, unless it corrects one detail of somebody who is recognised."""
-    person, identity = _person(patient), _identity(patient)
-    described = [one for one in map(_person, known) if one.name and one.born]
-    if described and all(map(person.is_somebody_else, described)):
-        return "name and date of birth"
+def _details_mismatch(
+    pid: bytes, patient: Resource, known: Sequence[Resource], record_systems: set[str]
+) -> Mismatch | None:
+    """Describe how a Patient resource differs, unless it corrects one detail of somebody who is recognised."""
+
+    def differs_in(detail: str) -> str:
+        return f"Patient/{patient.get('id', UNKNOWN)} has another {detail} than the chart of {pid.hex()} has so far"
+
+    person = _person(patient)
     shared = {*_numbers(patient)} & {number for one in known for number in _numbers(one)}
     earlier_names = [_person(one).name for one in known if one.get("id") == patient.get("id", "")]
-    is_correction = earlier_names and (shared or person.name in filter(None, earlier_names))
-    if is_correction or any(system in record_systems for system, _ in shared):
+    is_recognised = bool(earlier_names and shared) or any(system in record_systems for system, _ in shared)
+    described = [one for one in map(_person, known) if one.name and one.born]
+    if described and all(map(person.is_somebody_else, described)):
+        # Somebody who was admitted unidentified keeps her number when both are corrected.
+        return Mismatch(differs_in("name and date of birth"), is_contradiction=not is_recognised)
+    if is_recognised or person.name in filter(None, earlier_names):
         return None
     names = [one.words for one in map(_person, known) if one.words]
     if names and not earlier_names and not any(one <= person.words or person.words <= one for one in names):
-        return "name"
-    return identity.contradiction_among([*map(_identity, known)])
+        return Mismatch(differs_in("name"))
+    identity, *others = (_identity(one, _numbers(one)) for one in (patient, *known))
+    detail = identity.contradiction_among(others)
+    return None if detail is None else Mismatch(differs_in(detail))
+
+
+def _are_alike(patient: Resource, other: Resource) -> bool:
+    """Return whether two Patient resources both state a name and a date of birth, and agree in them."""
+    one, two = _person(patient), _person(other)
+    is_stated = all((one.words, two.words, one.born))
+    return is_stated and one.born == two.born and (one.words <= two.words or two.words <= one.words)
 
 
 def _person(patient: Resource) -> Demographics:
@@ -115,9 +152,8 @@ def _numbers(patient: Resource) -> list[Identifier]:
     return [one for one in listed if not is_placeholder(one[1], is_record_number=True)]
 
 
-def _identity(patient: Resource) -> PatientIdentity:
-    numbers = [{"system": system, "value": value} for system, value in _numbers(patient)]
-    return PatientIdentity.of_patient(json.dumps({"identifier": numbers, "birthDate": _person(patient).born}).encode())
+def _identity(patient: Resource, numbers: Sequence[Identifier]) -> PatientIdentity:
+    return replace(PatientIdentity.of_numbers(numbers), birth_date=_person(patient).born)
 
 
 def patient_mismatch(vault: Vault, pid: bytes, name: str, server: str) -> str | None:

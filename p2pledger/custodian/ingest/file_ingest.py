@@ -3,6 +3,7 @@
 This module gives the order of the steps. `pipeline.py` labels, encrypts and commits.
 """
 
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
@@ -18,7 +19,7 @@ from p2pledger.custodian.ingest.chain_steps import (
     undeposited_versions,
 )
 from p2pledger.custodian.ingest.documents import ingest_document
-from p2pledger.custodian.ingest.fhir_patients import IncomingPatient, chart_mismatch, registered_identity
+from p2pledger.custodian.ingest.fhir_patients import IncomingPatient, Mismatch, chart_mismatch, registered_identity
 from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
 from p2pledger.custodian.ingest.pipeline import IngestRun
 from p2pledger.custodian.ingest.seal import PreparedBatch
@@ -45,7 +46,7 @@ class Operator(Protocol):
     def progress_bar(self, title: str) -> AbstractContextManager[Progress]:
         """Show the progress of one step."""
 
-    def confirm_patient(self, mismatch: str) -> None:
+    def confirm_patient(self, mismatch: Mismatch) -> None:
         """Confirm that records belong in a chart although they seem to be about somebody else."""
 
     def confirm_documents(
@@ -123,16 +124,19 @@ class FileIngest:
 
     def _confirm_patients(self, vault: Vault, charts: Charts, chosen: Mapping[str, GivenPatient], source: str) -> None:
         """Check each patient's records against the chart that they are to go into."""
-        described, directory, first = set(charts.described), self._directory(), dict[bytes, str]()
+        described, directory = set(charts.described), self._directory()
+        earlier = defaultdict[bytes, list[IncomingPatient]](list)
+        ids_of = Counter(pid for pid, _ in chosen.values())
         for name, (pid, _) in chosen.items():
             identifying = charts.identifying(name)
             has_fhir_id = name in described or len(identifying) < charts.records(name)
             resources = [one.resource for one in identifying if one.resource_type == "Patient"]
             incoming = IncomingPatient(name, charts.server(name) or source, resources)
-            if has_fhir_id and (mismatch := chart_mismatch(vault, directory, pid, incoming)):
-                self.operator.confirm_patient(mismatch)
-            if has_fhir_id and first.setdefault(pid, name) != name:
-                self.operator.confirm_patient(f"both {first[pid]} and {name} would go into the chart of {pid.hex()}")
+            if has_fhir_id:
+                if mismatch := chart_mismatch(vault, directory, pid, incoming, earlier[pid]):
+                    self.operator.confirm_patient(mismatch)
+                if ids_of[pid] > 1:  # A large export has too many Patient resources to keep them all.
+                    earlier[pid].append(incoming)
             items = charts.whole(name) if charts.has_attached_documents else identifying
             self.operator.confirm_documents(vault, pid, items, registered_identity(directory, pid))
 

@@ -48,13 +48,9 @@ def test_another_persons_records_enter_neither_a_new_chart_nor_a_filled_one(town
         height = town.chain.height
         for wrong in (
             his,
-            {**hers, "identifier": his["identifier"]},
-            {**hers, "name": his["name"], "birthDate": his["birthDate"]},
-            {**stranger, "name": hers["name"], "birthDate": "2020", "identifier": [FAMILY]},
-            {**stranger, "name": [{"family": "Neu", "given": ["Tom"]}], "birthDate": hers["birthDate"]},
-            {**stranger, "name": his["name"]},
-            {**stranger, "identifier": [{"system": MRN, "value": "77"}, FAMILY]},
-            result(reference=f"Patient/{his['id']}"),
+            {**stranger, "name": his["name"], "birthDate": his["birthDate"], "identifier": [FAMILY]},
+            {**his, "name": [{"family": "Neu", "given": ["Tom"]}], "birthDate": hers["birthDate"]},
+            {**stranger, "identifier": his["identifier"]},
             result(type="Patient", identifier=his["identifier"][0]),
         ):
             assert "add --yes" in ingest(town, [wrong], "--patient", pid, expect=2)
@@ -71,11 +67,35 @@ def test_a_wedding_a_corrected_birth_and_a_new_insurance_need_no_confirmation(to
         assert "warning" not in ingest(town, [hers], "--patient", pid)
 
 
-def test_one_run_does_not_put_two_patients_into_an_empty_chart(town):
-    pid, two = town.enrol("empty.wallet", "patient"), [{"resourceType": "Patient", "id": one} for one in "ab"]
-    assert "both" in ingest(town, two, f"--patient=a={pid}", f"--patient=b={pid}", expect=2)
+def test_records_that_may_be_hers_are_stored_with_a_warning(town):
+    _, duplicate = admit(town, "Neu", "1990-01-01")
+    for change in (
+        {"id": "x"},
+        {"id": "x", "identifier": [], "name": [{"family": "Jung", "given": ["Kim"]}]},
+        {"id": "x", "identifier": [FAMILY], "birthDate": "1990-10-01"},
+        {"id": "x", "identifier": [{"system": MRN, "value": "77"}]},
+        {"name": [{"family": "Identified"}], "birthDate": "1985-05-05"},
+        duplicate,
+    ):
+        pid, hers = admit(town, "Neu", "1990-01-01")
+        ingest(town, [hers], "--patient", pid)
+        assert "warning" in ingest(town, [hers | change], "--patient", pid)
+    pid, _ = admit(town, "Roth", "1960-01-01")
+    assert "have the number of" in ingest(town, [result(reference=f"Patient/{duplicate['id']}")], "--patient", pid)
 
 
-def test_a_document_is_compared_with_the_registration(town):
-    given = ("--without-release", "--patient", admit(town, "Roth", "1960-01-01")[0], *town.as_organisation())
-    assert "another identifier" in said(run("record", "ingest", town.file("letter.xml", cda()), *given, expect=2))
+def test_one_run_puts_two_ids_into_an_empty_chart_but_not_two_people(town):
+    pid = town.enrol("empty.wallet", "patient")
+    hers = {"resourceType": "Patient", "id": "a", "name": [{"family": "Neu"}], "birthDate": "1990"}
+    his = {"resourceType": "Patient", "id": "b", "name": [{"family": "Horn"}], "birthDate": "1978"}
+    both = f"--patient=a={pid}", f"--patient=b={pid}"
+    assert "add --yes" in ingest(town, [hers, his], *both, expect=2)
+    assert "warning: both a and b" in ingest(town, [hers, hers | {"id": "b"}], *both)
+
+
+@pytest.mark.parametrize(("born", "status"), [("1960-01-01", 2), ("1970-01-01", 0)])
+def test_a_document_with_another_number_is_refused_if_the_registered_birth_differs_too(town, born, status):
+    given = ("--without-release", "--patient", admit(town, "Roth", born)[0], *town.as_organisation())
+    letter = cda().replace(b"</patientRole>", b'<patient><birthTime value="19700101"/></patient></patientRole>')
+    done = run("record", "ingest", town.file("letter.xml", letter), *given, expect=status)
+    assert "differs from the registration" in (said(done) if status else done.stderr)

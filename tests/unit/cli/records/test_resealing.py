@@ -224,9 +224,9 @@ def test_the_same_id_of_another_server_may_be_another_person(town: Town) -> None
         ("2", "http://A.example/", False),
         ("3", "https://b.example/", True),
     ):
-        told = _ingest(town, patient, _observation(name, subject={"reference": f"{server}Patient/p"}), "--yes")
+        told = _ingest(town, patient, _observation(name, subject={"reference": f"{server}Patient/p"}))
         assert ("Patient/p of a.example so far" in told) == is_other
-    assert "so far" in _ingest(town, patient, _observation("4"), "--yes", "--source", "https://b.example")
+    assert "so far" in _ingest(town, patient, _observation("4"), "--source", "https://b.example")
 
 
 def test_a_document_that_was_called_normal_by_mistake_can_be_restricted(town: Town) -> None:
