@@ -20,6 +20,9 @@ from p2pledger.service.http.errors import BUSY, Fault, RequestError
 
 NOT_FOUND = Fault(404, "not-found", "There is no such resource, or you may not see it.")
 DENIED = Fault(403, "forbidden", "No consent allows you to see anything of this patient for this purpose.")
+UNKNOWN_PATIENT = Fault(
+    403, "forbidden", "This patient is not enrolled here, or the token is for another. Check the id, or admit her."
+)
 NOT_ENROLLED = Fault(
     403, "forbidden", "You are not on this organisation's staff list. Ask its administrator to add you."
 )

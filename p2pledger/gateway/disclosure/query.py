@@ -6,7 +6,7 @@ from typing import get_args
 
 from p2pledger.gateway.disclosure.guest import Guest
 from p2pledger.gateway.disclosure.trail import Trail
-from p2pledger.gateway.errors import OVER_QUOTA
+from p2pledger.gateway.errors import DENIED, OVER_QUOTA, UNKNOWN_PATIENT
 from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES, Reader
@@ -16,6 +16,9 @@ from p2pledger.service.http.errors import Fault, RequestError
 
 _PURPOSES: dict[str, Purpose] = {purpose: purpose for purpose in get_args(Purpose)}
 _NO_PURPOSE = Fault(400, "invalid", "The purpose of use is missing, unknown or not allowed. Set Purpose-Of-Use.")
+_MAY_NOT_BREAK_GLASS = Fault(
+    400, "invalid", "You may not break the glass, because you are in no emergency group. Ask a colleague."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +69,11 @@ class RecordQuery:
         """Whether the caller is a program that the hospital has declared as a source of records."""
         return self.caller.is_service and self.caller.scopes.role_limits.is_source
 
+    @property
+    def unknown_patient_fault(self) -> Fault:
+        """The answer to a write for an unknown patient. A source needs no consent, so it can tell the reason anyway."""
+        return UNKNOWN_PATIENT if self.is_source else DENIED
+
     def ends_ms(self, for_ms: int) -> int:
         """Return when an access ends. It never outlives the token."""
         return min(self.now_ms + for_ms, int(self.caller.ends_s * 1000))
@@ -89,7 +97,7 @@ class RecordQuery:
         default_purpose = role_limits.purposes[0] if role_limits.purposes else "TREAT" if is_clinical else ""
         purpose = _PURPOSES.get(self.named_purpose or default_purpose)
         if purpose is None or purpose == "BTG" or not role_limits.allows_purpose(purpose):
-            raise RequestError(_NO_PURPOSE)
+            raise RequestError(_MAY_NOT_BREAK_GLASS if purpose == "BTG" else _NO_PURPOSE)
         if member.is_over_quota and self.only_reads:  # Later, only an existing patient would give this answer.
             raise RequestError(OVER_QUOTA)
         ends_ms, is_waiting = self.ends_ms(for_ms), member.is_waiting

@@ -20,7 +20,7 @@ from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.disclosure.trail import LogEntry
-from p2pledger.gateway.errors import DENIED, NO_LEDGER, NOT_FOUND
+from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_SERVICE, NOT_FOUND
 from p2pledger.gateway.people import changed_links
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Request
@@ -75,7 +75,7 @@ class EmergencySummaries:
         try:
             grant, content = await self._open_with_decision(requester, pid, requests)
         except (Unavailable, PeerFault, RequestError) as failure:
-            is_outage = not isinstance(failure, RequestError) or failure.fault is NO_LEDGER
+            is_outage = not isinstance(failure, RequestError) or failure.fault in (NO_LEDGER, NO_SERVICE)
             if not (is_outage and (await judged_without_quorum(requests[0], requester)).should_allow):
                 raise
             grant = Grant(Basis.JOURNAL, pid, requester.purpose)

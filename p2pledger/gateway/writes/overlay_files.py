@@ -62,7 +62,7 @@ class FileRules:
         if target[0] == "Patient":
             is_unknown = not self.query.caller.is_patient and await self.directory.pid(target[1]) is None
             if is_unknown or not self.query.is_about(target[1]):
-                raise RequestError(DENIED)
+                raise RequestError(self.query.unknown_patient_fault)
             return target[1]
         try:
             owners = upstream.owners((await self.records.read(self.query, *target)).items[0])

@@ -19,7 +19,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.gateway.disclosure.grants import versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_METHOD, NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.errors import NO_LEDGER, NO_METHOD, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.files.binary import NO_FILES, Files
 from p2pledger.gateway.formats.patches import Patch
 from p2pledger.gateway.labels.stays import as_stored, with_hidden_parts
@@ -431,7 +431,7 @@ class VaultWriter:
             patient = self._owner(query, "c", item)
             pid = await self.directory.pid(patient)
             if pid is None or not query.is_about(patient):
-                raise RequestError(ONLY_A_NUMBER if "|" in patient else DENIED)
+                raise RequestError(ONLY_A_NUMBER if "|" in patient else query.unknown_patient_fault)
             found[patient] = pid
         return sorted(found.items())
 

@@ -10,7 +10,7 @@ import structlog
 
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.errors import NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters
@@ -127,7 +127,7 @@ class VaultConditions:
             raise RequestError(NO_SEARCH)
         LocalSearch.of(kind, numbers)  # Refuses a type that has no identifiers.
         if not query.is_about(patient) or (pid := await self.directory.pid(patient)) is None:
-            raise RequestError(DENIED)
+            raise RequestError(query.unknown_patient_fault)
         try:
             found = await self.directory.custodian.find_numbered(pid, kind, [value for _, value in numbers])
         except Rejected as error:

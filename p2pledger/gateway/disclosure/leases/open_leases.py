@@ -21,7 +21,7 @@ from p2pledger.gateway.disclosure.leases.plan import may_lease, plan_leases, pla
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.disclosure.trail import NOT_RECORDED
-from p2pledger.gateway.errors import NO_LEDGER
+from p2pledger.gateway.errors import NO_LEDGER, NO_SERVICE
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
@@ -219,7 +219,7 @@ class Leases:
         try:
             outcome = await self.decisions.decide(requester, requests, may_wait=False)
         except RequestError as failure:
-            if failure.fault is NO_LEDGER:
+            if failure.fault in (NO_LEDGER, NO_SERVICE):
                 return None
             raise
         self.timing.record(trio.current_time() - asked_s)

@@ -3,7 +3,9 @@
 import httpx2
 import pytest
 
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.disclosure import grants
+from p2pledger.primitives.errors import Unavailable
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.sources.test_overlay import HIV, shown
 
@@ -53,7 +55,17 @@ async def test_the_glass_holds_without_a_reason_a_second_factor_or_the_right(war
     why = {"Break-Glass-Reason": "unconscious"}
     answers = [await broken(ward), await broken(ward, ago_s=3600, **why), await broken(ward, "dr-klein", **why)]
     assert [answer.status_code for answer in answers] == [400, 401, 400]
+    assert "emergency group" in answers[2].text
     assert ward.log("ann") == []
+
+
+async def test_a_missing_cosignature_is_not_blamed_on_the_ledger_alone(ward: Place, monkeypatch) -> None:
+    async def fail(*_):
+        raise Unavailable("the vault service does not answer")
+
+    monkeypatch.setattr(CustodianClient, "cosign_emergency", fail)
+    answer = await broken(ward, **{"Break-Glass-Reason": "unconscious"})
+    assert (answer.status_code, answer.headers["retry-after"]) == (503, "10") and "vault service" in answer.text
 
 
 async def test_whether_it_can_be_broken_tells_nothing_of_a_patient(ward: Place) -> None:

@@ -53,6 +53,12 @@ async def test_a_source_files_and_corrects_records_in_a_closed_chart_and_each_wr
     assert found.is_fault and "[services.lab]" in found.remedy
 
 
+async def test_only_a_source_is_told_that_a_patient_is_unknown(place):
+    for name, text in (("feed", "not enrolled here"), ("lab", "No consent allows")):
+        answer = await send(place, "POST", "Observation", observation("x", **BEN), **program(place, name))
+        assert answer.status_code == 403 and text in answer.text
+
+
 async def test_a_source_gets_no_content_and_stays_within_its_scopes(place):
     place.patient("ann", numbered("Observation", "7", id="virus", valueString="secret", **HIDDEN))
     place.consent("ann")
