@@ -165,7 +165,7 @@ def overview(situation: Situation) -> Overview:
     rows = _rows(audiences, _purposes(held), view.sight, lambda sight: sight != _NOTHING)
     return Overview(
         tuple(Effect(audience, purposes, *sight) for audience, purposes, sight in rows),
-        _break_glass(held, time_ms),
+        break_glass_rule(held, time_ms),
         audiences.missing_cards(held),
         to_sign_again(held, time_ms),
         tuple(one.terms.consent_id for one in held.consents if replaces_default_for_good(one, held)),
@@ -214,7 +214,7 @@ def preview(situation: Situation, operations: Sequence[ConsentChange]) -> Previe
         time_ms,
         tuple(Change(Effect(who, why, *pair[0]), Effect(who, why, *pair[1])) for who, why, pair in pairs),
         tuple(Effect(who, why, *sight) for who, why, sight in still_open if sight != _NOTHING),
-        (_break_glass(old, time_ms), _break_glass(new, time_ms)),
+        (break_glass_rule(old, time_ms), break_glass_rule(new, time_ms)),
         audiences.missing_cards(new),
         tuple(dict.fromkeys(one for who in readers for why in purposes for one in leftovers.blocking(who, why))),
     )
@@ -242,7 +242,8 @@ def _audiences(situation: Situation, *states: PatientConsents) -> Audiences:
     return Audiences.of(states, time_ms, situation.openings, situation.staff, situation.organisations)
 
 
-def _break_glass(held: PatientConsents, time_ms: int) -> BreakGlass:
+def break_glass_rule(held: PatientConsents, time_ms: int) -> BreakGlass:
+    """Return who may break the glass, under the consents of this identity and of those merged with it."""
     signed = (one for identity in (held, *held.banning_break_glass(time_ms)) for one in identity.signed)
     said = {one.terms.btg for one in signed if one.is_in_force(time_ms)}
     return "never" if "never" in said else "named" if "named" in said else "policy"

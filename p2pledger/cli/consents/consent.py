@@ -293,7 +293,9 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
           --at "City Hospital"
     """
     from p2pledger.client.policies import chosen_templates
+    from p2pledger.health.consent.restrictions import only_denies
     from p2pledger.records.audit.readers import card_of
+    from p2pledger.wallet.consent_effects import break_glass_rule
 
     asking, patient = connection.about(pid)
     opened = [read_card(path) for path in cards]
@@ -307,9 +309,13 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
         if restriction is not None:
             says = writer.restriction(restriction)
             row |= {"who": says["who"], "what": says["what"]}
+        elif only_denies(one) and connection.session.form == "table":
+            row["what"] = "nothing (an objection)"
         row["state"] = with_condition(row["state"], one, conditions, ENGLISH)
         rows.append(row | entry_fields(one, held))
     connection.session.show_all(rows, _COLUMNS)
+    if (rule := break_glass_rule(held, situation.setting.time_ms)) != "policy":
+        say(ENGLISH.say(f"wallet.effects.glass.{rule}"))
     if situation.is_limited:
         say(ENGLISH.say("wallet.effects.limited"))
     found = [one for one in held.consents if held.restriction(one) is None]

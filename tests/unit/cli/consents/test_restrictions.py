@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import socket
 from itertools import count
 
 import pytest
@@ -40,7 +41,7 @@ class Patient:
         self.pid, self.options = town.enrol(self.name, "patient"), town.as_person(self.name)
         known = {DOCTOR: staff["physician"], HOSPITAL: town.homes[0].card.organisation.hex()}
         names = {"format": "p2pledger/names/1", "actors": known, "handles": {"encounter/Encounter/private": VISIT}}
-        self.names = town.file(f"{self.name}.names", json.dumps({**names, "pid": self.pid}))
+        self.names = town.file("names.json", json.dumps(names))
 
     def types(self, *words, **options):
         return run(*words, *self.options, **options)
@@ -135,7 +136,7 @@ class TestVersionFour:
 
         assert "another organisation" in said(written(town.enrol("elsewhere", "patient", NAMES[1]), expect=2))
         hers, his = (json.loads(written(pid).stdout) for pid in (ann.pid, Patient(town, ann.staff).pid))
-        old = {key: value for key, value in his.items() if key != "pid"}
+        old = {key: value for key, value in hers.items() if key != "pid"}
         grant = ("grant", "--actor=role:nurse", "--purpose=TREAT", "--for=1d", "--everything")
         for words in (
             (*grant, "--label=HIV"),
@@ -145,12 +146,34 @@ class TestVersionFour:
             ("restrict", "--visit=Encounter/private"),
         ):
             before = ann.in_force()
-            for names, why in ((his, "another patient"), (old, "which chart"), ({**hers, "pid": 7}, "hexadecimal")):
+            for names, why in ((his, "another patient"), ({**hers, "pid": 7}, "hexadecimal")):
                 file = town.file("wrong.names", json.dumps(names))
                 assert why in said(ann.types("consent", *words, "--names", file, expect=2))
             assert ann.in_force() == before
-            ann.types("consent", *words, "--names", town.file("right.names", json.dumps(hers)))
+            for names in (old, hers):
+                done = ann.types("consent", *words, "--names", town.file("right.names", json.dumps(names)))
+                assert ("cannot check" in done.stderr) == (names is old)
         assert not ann.is_read_by("nurse", "--encounter", hers["handles"]["encounter/Encounter/private"])
+
+    def test_a_proxy_needs_the_patients_names_file_and_not_his_own(self, ann):
+        town, son, until = ann.town, Patient(ann.town, ann.staff), "--until=2040-01-01T00:00:00Z"
+        ann.types("consent", "proxy", "grant", "--proxy", son.pid, "--power=consent", until, "--evidence", "ee" * 32)
+        words = ("consent", "restrict", "--label=HIV", "--for=1d", "--as=proxy", "--pid", ann.pid)
+        for pid, status in ((son.pid, 2), (ann.pid, 0)):
+            file = town.file("proxy.names", run("consent", "names", "--pid", pid, *town.as_organisation()).stdout)
+            son.types(*words, "--names", file, expect=status)
+
+    def test_a_names_file_is_written_without_a_node(self, ann):
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            node = f"--node=127.0.0.1:{closed.getsockname()[1]}={NAMES[0]}"
+            done = run("consent", "names", "--pid", ann.pid, "--home", ann.town.home(), node)
+        assert json.loads(done.stdout)["pid"] == ann.pid and "cannot check" in done.stderr
+
+    def test_the_list_of_consents_names_a_ban_on_emergency_access(self, ann):
+        assert "Emergency" not in ann.types("consent", "show").stderr
+        ann.grants("role:nurse", "--never-break-glass")
+        assert "Emergency access is forbidden" in ann.types("consent", "show").stderr
 
     def test_a_reader_declares_more_when_a_restriction_could_apply(self, ann):
         card, _ = ann.grants("role:physician")
