@@ -155,10 +155,16 @@ class TestVersionFour:
                 assert ("cannot check" in done.stderr) == (names is old)
         assert not ann.is_read_by("nurse", "--encounter", hers["handles"]["encounter/Encounter/private"])
 
-    def test_a_proxy_needs_the_patients_names_file_and_not_his_own(self, ann):
+    @pytest.mark.parametrize(("kind", "capacity"), [("attorney", "proxy"), ("guardian", "guardian")])
+    def test_a_proxy_needs_the_patients_names_file_and_not_his_own(self, ann, kind, capacity):
         town, son, until = ann.town, Patient(ann.town, ann.staff), "--until=2040-01-01T00:00:00Z"
-        ann.types("consent", "proxy", "grant", "--proxy", son.pid, "--power=consent", until, "--evidence", "ee" * 32)
-        words = ("consent", "restrict", "--label=HIV", "--for=1d", "--as=proxy", "--pid", ann.pid)
+        powers = (f"--kind={kind}", "--power=consent", until, "--evidence", "ee" * 32)
+        draft, signed = town.file(f"{kind}.draft"), town.file(f"{kind}.signed")
+        signers = (*town.as_organisation(), "--with", NAMES[1], "--to", draft)
+        run("consent", "proxy", "grant", "--pid", ann.pid, "--proxy", son.pid, *powers, *signers)
+        run("tx", "sign", draft, *town.as_organisation(NAMES[1]), "--to", signed)
+        run("tx", "submit", signed, *town.as_organisation())
+        words = ("consent", "restrict", "--label=HIV", "--for=1d", f"--as={capacity}", "--pid", ann.pid)
         for pid, status in ((son.pid, 2), (ann.pid, 0)):
             file = town.file("proxy.names", run("consent", "names", "--pid", pid, *town.as_organisation()).stdout)
             son.types(*words, "--names", file, expect=status)

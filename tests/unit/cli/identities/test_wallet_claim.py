@@ -103,6 +103,28 @@ def test_a_patient_claims_her_record_and_sees_both_logs_and_all_that_was_recorde
     assert {row["at"] for row in rows(town, "wallet", "log")} == {NAMES[0]}
 
 
+def test_each_merged_identity_takes_only_its_own_names_file(hospital: Hospital) -> None:
+    town, ann = hospital.town, hospital.town.as_person("ann")
+    hospital.sends(PatientMerge(ANN, TWIN))
+    files = {pid: town.file(f"{pid.hex()}.names") for pid in (ANN, TWIN)}
+    for pid, file in files.items():
+        run("wallet", "claim", hospital.code(pid), *ann)
+        town.chain.tick()
+        run("consent", "names", "--pid", pid.hex(), "--to", file, *town.as_organisation())
+    grant = ("consent", "grant", "--actor=role:nurse", "--purpose=TREAT", "--for=1d", "--everything", "--label=HIV")
+    for pid, other, whose in ((ANN, TWIN, ()), (TWIN, ANN, ("--as=proxy", "--pid", TWIN.hex()))):
+        assert "merged duplicate" in said(run(*grant, *ann, *whose, "--names", files[other], expect=USAGE))
+        run(*grant, *ann, *whose, "--names", files[pid])
+
+
+def test_an_objection_is_named_in_the_table_and_keeps_its_value_for_programs(hospital: Hospital) -> None:
+    form = PaperConsent(objection(ANN, hash32("scan"), 0), hospital.nurse.did, hash32("scan"))
+    hospital.sends(form, hospital.nurse.signing)
+    show = ("consent", "show", "--pid", ANN.hex(), *hospital.town.as_organisation())
+    assert "objection" in run(*show).stdout
+    assert [row["what"] for row in json.loads(run(*show, "--output=json").stdout)] == ["nothing"]
+
+
 def test_the_keys_to_earlier_records_are_handed_over_and_survive_a_restore(hospital: Hospital) -> None:
     town, custodian = hospital.town, hospital.keys.custodian
     hospital.sends(PatientMerge(ANN, TWIN))
