@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from p2pledger.custodian.ingest.fhir_patients import Mismatch
     from p2pledger.custodian.ingest.heirs import HeirRelabeller
     from p2pledger.custodian.ingest.pipeline import IngestRun
+    from p2pledger.custodian.ingest.registration import Registration
     from p2pledger.custodian.ingest.seal import PreparedBatch
     from p2pledger.custodian.ingest.split_by_patient import Charts
-    from p2pledger.health.fhir.patient_identity import PatientIdentity
     from p2pledger.health.fhir.spans import ExtractedResource
     from p2pledger.records.vault import Progress, Vault
 
@@ -89,13 +89,15 @@ class TerminalOperator:
         return progress_bar(title)
 
     def confirm_patient(self, mismatch: "Mismatch") -> None:
-        is_warning_enough = not mismatch.is_contradiction and not sys.stdin.isatty()
-        _confirm_same_patient(mismatch.message, self.yes or is_warning_enough)
+        from p2pledger.custodian.ingest.fhir_patients import Severity
+
+        tolerated = Severity.CORRECTION if sys.stdin.isatty() else Severity.DOUBT
+        _confirm_same_patient(mismatch.message, self.yes or mismatch.severity <= tolerated)
 
     def confirm_documents(
-        self, vault: "Vault", pid: bytes, items: "Sequence[ExtractedResource]", registered: "PatientIdentity"
+        self, vault: "Vault", registered: "Registration", items: "Sequence[ExtractedResource]"
     ) -> None:
-        confirm_cda_patients(vault, pid, items, self.yes, [registered])
+        confirm_cda_patients(vault, registered.pid, items, self.yes, registered)
 
     def show_records(self, vault: "Vault", charts: "Charts", run: "IngestRun") -> None:
         _show(self.connection, charts, run)
@@ -166,7 +168,7 @@ def confirm_cda_patients(
     pid: bytes,
     items: "Sequence[ExtractedResource]",
     yes: bool,
-    registered: "Sequence[PatientIdentity]" = (),
+    registered: "Registration | None" = None,
 ) -> None:
     """Ask about each document that seems to be about somebody else, and warn if one cannot be checked."""
     from p2pledger.custodian.ingest.cda_patients import check_cda_patients

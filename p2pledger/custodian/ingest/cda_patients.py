@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
+from p2pledger.custodian.ingest.registration import Registration
 from p2pledger.health.fhir.file_contents import patients_in
 from p2pledger.health.fhir.patient_identity import PatientIdentity
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -22,11 +23,12 @@ class PatientCheck:
 
 
 def check_cda_patients(
-    vault: Vault, pid: bytes, items: Sequence[ExtractedResource], registered: Sequence[PatientIdentity] = ()
+    vault: Vault, pid: bytes, items: Sequence[ExtractedResource], registration: Registration | None = None
 ) -> PatientCheck:
     """Compare the documents in incoming records with the chart. Raises like `Vault.chart`.
 
     Patient resources decide. Where they have nothing to compare, other CDA documents do, and then the registration.
+    With a registration, the holder of a record number counts for more than other identifiers, which can change.
     """
     incoming, result = dict[PatientIdentity, str](), PatientCheck()
     for item in items:
@@ -36,14 +38,19 @@ def check_cda_patients(
         return result
     arriving = (one.data for one in items if one.resource_type == "Patient")
     patients = [*map(PatientIdentity.of_patient, [*stored_records(vault, pid, "Patient"), *arriving])]
+    registered = [] if registration is None else [registration.identity]
     documents: list[PatientIdentity] | None = None
     for identity, place in incoming.items():
         if any(one.matches(identity) for one in patients):
             continue
         if documents is None:
             documents = [*filter(None, map(PatientIdentity.of_cda, stored_records(vault, pid, CDA_MEDIA_TYPE)))]
-        if found := next(filter(None, (one.contradiction(identity) for one in [*patients, *documents])), None):
-            result.mismatches.append(
+        holder = None if registration is None else registration.holder_in(identity)
+        if holder is not None and holder.is_somebody_else:
+            result.mismatches.append(f"the patient in {place} has the number of {holder.pid.hex()}, not of {pid.hex()}")
+        elif found := next(filter(None, (one.contradiction(identity) for one in [*patients, *documents])), None):
+            is_hers = holder is not None and _has_known_birth(identity, [*patients, *registered])
+            (result.unchecked if is_hers else result.mismatches).append(
                 f"the patient in {place} has another {found} than the chart of {pid.hex()} has so far"
             )
         elif not any(one.matches(identity) for one in [*documents, *registered]):
@@ -59,6 +66,11 @@ def check_cda_patients(
                 )
         documents.append(identity)
     return result
+
+
+def _has_known_birth(identity: PatientIdentity, known: Sequence[PatientIdentity]) -> bool:
+    """Return whether a document states a date of birth that is known as the patient's."""
+    return identity.birth_date in {one.birth_date for one in known if one.birth_date}
 
 
 def _differs_in_both(one: PatientIdentity, other: PatientIdentity) -> bool:

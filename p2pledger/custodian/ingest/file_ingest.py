@@ -19,14 +19,14 @@ from p2pledger.custodian.ingest.chain_steps import (
     undeposited_versions,
 )
 from p2pledger.custodian.ingest.documents import ingest_document
-from p2pledger.custodian.ingest.fhir_patients import IncomingPatient, Mismatch, chart_mismatch, registered_identity
+from p2pledger.custodian.ingest.fhir_patients import IncomingPatient, Mismatch, chart_mismatch
 from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
 from p2pledger.custodian.ingest.pipeline import IngestRun
+from p2pledger.custodian.ingest.registration import Registration
 from p2pledger.custodian.ingest.seal import PreparedBatch
 from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.custodian.patients.directory import PatientDirectory
 from p2pledger.custodian.service.database import open_locks, open_tables
-from p2pledger.health.fhir.patient_identity import PatientIdentity
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.subjects import UNKNOWN
 from p2pledger.primitives.errors import InvalidInput
@@ -49,9 +49,7 @@ class Operator(Protocol):
     def confirm_patient(self, mismatch: Mismatch) -> None:
         """Confirm that records belong in a chart although they seem to be about somebody else."""
 
-    def confirm_documents(
-        self, vault: Vault, pid: bytes, items: Sequence[ExtractedResource], registered: PatientIdentity
-    ) -> None:
+    def confirm_documents(self, vault: Vault, registered: Registration, items: Sequence[ExtractedResource]) -> None:
         """Confirm that the CDA documents among the items are about this patient."""
 
     def show_records(self, vault: Vault, charts: Charts, run: IngestRun) -> None:
@@ -106,8 +104,8 @@ class FileIngest:
         """Store one file that is not a FHIR resource as a record."""
         connection, home, pid = self.connection, self.connection.home(), given[0]
         vault = self.operator.open_vault()
-        registered = registered_identity(self._directory(), pid)
-        self.operator.confirm_documents(vault, pid, [replace(item, place=file_name)], registered)
+        registered = Registration.of(self._directory(), pid)
+        self.operator.confirm_documents(vault, registered, [replace(item, place=file_name)])
         origin, people = origin_of(connection, vault, {"": given}, self.one_time, self.without_release)
         patient, heirs = people[""], HeirRelabeller(vault, origin, replicas_of(home, vault))
 
@@ -128,17 +126,17 @@ class FileIngest:
         earlier = defaultdict[bytes, list[IncomingPatient]](list)
         ids_of = Counter(pid for pid, _ in chosen.values())
         for name, (pid, _) in chosen.items():
-            identifying = charts.identifying(name)
+            identifying, registered = charts.identifying(name), Registration.of(directory, pid)
             has_fhir_id = name in described or len(identifying) < charts.records(name)
             resources = [one.resource for one in identifying if one.resource_type == "Patient"]
             incoming = IncomingPatient(name, charts.server(name) or source, resources)
             if has_fhir_id:
-                if mismatch := chart_mismatch(vault, directory, pid, incoming, earlier[pid]):
+                if mismatch := chart_mismatch(vault, registered, incoming, earlier[pid]):
                     self.operator.confirm_patient(mismatch)
                 if ids_of[pid] > 1:  # A large export has too many Patient resources to keep them all.
                     earlier[pid].append(incoming)
             items = charts.whole(name) if charts.has_attached_documents else identifying
-            self.operator.confirm_documents(vault, pid, items, registered_identity(directory, pid))
+            self.operator.confirm_documents(vault, registered, items)
 
     def _directory(self) -> PatientDirectory:
         custodian = self.connection.organisation().custodian

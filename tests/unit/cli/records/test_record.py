@@ -114,7 +114,9 @@ def test_a_chart_that_was_about_somebody_else_is_told(town, batch):
     other = next(path for path in BUNDLES.iterdir() if path.name.startswith("Luigi_Wiegand"))
     ingest = (*INGEST, other, "--patient", batch["pid"], *town.as_organisation())
     assert "add --yes" in said(run(*ingest, expect=2))
-    assert "has another name and date of birth" in run(*ingest, "--yes").stderr
+    made = run(*ingest, "--yes")
+    assert "is about Patient/" in made.stderr and "so far" in made.stderr
+    assert "has another name and date of birth" in made.stderr
 
 
 def test_a_cda_document_is_checked_against_the_patient_of_the_chart(town, monkeypatch):
