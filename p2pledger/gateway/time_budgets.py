@@ -1,4 +1,4 @@
-"""Give each other hospital one time limit for all the searches of a request.
+"""Give each other hospital, or an optional check, one time limit for all the searches of a request.
 
 A summary makes eight searches in turn. If each waited anew for a slow hospital, no time would be left for our own
 records.

@@ -15,7 +15,7 @@ import trio
 
 from p2pledger.custodian.reads.chart_lists import ChartLists
 from p2pledger.custodian.service.database import Tables
-from p2pledger.health.fhir.identity import is_server
+from p2pledger.health.fhir.identity import is_globally_unique, is_server
 from p2pledger.primitives.errors import Code, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.batch_feed import BatchFeed
@@ -49,9 +49,11 @@ class RecordIds:
         """Say which ids another chart uses. A failure is part of the reply, since all other requests may still work."""
         if self._tables.is_down or self._is_building:
             return SharedIdsReply(None)
+        # A visit's UUID is indexed only for `outside_of`. A partner must not learn that a hidden visit has it.
+        names = [one for one in (*request.listed, *request.unlisted) if not is_globally_unique(one)]
         try:
             held = await self._visible(reader, request) if is_partner else _with_documents(request.listed)
-            uses = await trio.to_thread.run_sync(self._uses, [*request.listed, *request.unlisted])
+            uses = await trio.to_thread.run_sync(self._uses, names)
         except (Unavailable, StoreError, Rejected):  # `follow_always` logs the reason.
             return SharedIdsReply(None)
         marks, listed = {mark(name, request.question.pid) for name in held}, uses.keys() & request.listed

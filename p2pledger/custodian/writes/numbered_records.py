@@ -10,6 +10,7 @@ import trio
 from p2pledger.client.patients import patient_status
 from p2pledger.custodian.reads.record_filters import SearchableElements
 from p2pledger.custodian.writes.intake import RecordIntake
+from p2pledger.health.fhir.filing import STATUS_ELEMENTS, is_retracted
 from p2pledger.health.fhir.search.matching import RecordSearch
 from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.primitives.errors import Unavailable
@@ -17,7 +18,7 @@ from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import last_versions
 from p2pledger.records.wire.custodian_wire import FindNumbered, FindUnretracted, TakenRecord, TakenReply
 
-_ELEMENTS = ("identifier", "masterIdentifier", "status")
+_ELEMENTS = ("identifier", "masterIdentifier", *STATUS_ELEMENTS)
 
 
 async def find_numbered(intake: RecordIntake, elements: SearchableElements, request: FindNumbered) -> TakenReply:
@@ -43,5 +44,5 @@ def _matches(vault: Vault, elements: SearchableElements, pid: bytes, request: Fi
         raise Unavailable("a record that the condition could match is lost or damaged: run 'p2pledger vault repair'")
     numbers = {ref: {name: json.loads(one[name]) for name in _ELEMENTS if name in one} for ref, one in opened.items()}
     if isinstance(request, FindUnretracted):
-        records = [one for one in records if numbers[one.ref].get("status") != "entered-in-error"]
+        records = [one for one in records if not is_retracted(numbers[one.ref])]
     return [one for one in records if all(matches(numbers[one.ref]) for matches in search.filters)]

@@ -44,6 +44,7 @@ from p2pledger.gateway.writes.stored import (
 )
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
 from p2pledger.health.fhir.editing import editable
+from p2pledger.health.fhir.filing import is_retracted
 from p2pledger.health.fhir.resources import local_id, objects_in
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.subjects import subjects_of
@@ -366,7 +367,7 @@ class Conditions:
             if failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):  # This server searches only within a chart.
                 return
             raise
-        if found := [one for one in found if one.resource.get("status") != "entered-in-error"]:
+        if found := [one for one in found if not is_retracted(one.resource)]:
             self.stored.note(found[:1])
             raise RequestError(IN_ANOTHER_CHART)
 

@@ -8,20 +8,24 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 import structlog
+import trio
 
 from p2pledger.custodian.patients.details import is_placeholder
 from p2pledger.gateway.search.references import any_of
+from p2pledger.gateway.time_budgets import waiting_for
 from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.writes.stored import OTHERS_NUMBER, OTHERS_VISIT
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
-from p2pledger.health.fhir.filing import Filing, enclosing_stays
+from p2pledger.health.fhir.filing import Filing, enclosing_stays, is_retracted
 from p2pledger.health.fhir.inheritance import identifiers_of
 from p2pledger.health.fhir.patient_identity import PatientIdentity
 from p2pledger.health.fhir.spans import ExtractedResource
-from p2pledger.primitives.errors import PeerFault, Unavailable
+from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.records.number_rows import ListedNumbers
 from p2pledger.service.http.errors import Fault, RequestError
 
+_TIME_SHARE = 0.25
+"""The part of a request's remaining time that all its checks may take. The write itself needs the rest."""
 _log = structlog.get_logger()
 
 
@@ -39,10 +43,14 @@ class MisfiledRecords:
 
     async def check(self, patient: str, item: ExtractedResource, earlier: ExtractedResource | None) -> None:
         """Raise OTHERS_NUMBER or OTHERS_VISIT. A lookup that fails proves nothing, and must not stop a result."""
+        filing = Filing.of(item.resource, None if earlier is None else earlier.resource)
+        if not filing.numbers and not filing.visit:
+            return
         try:
-            fault = await self._fault(patient, Filing.of(item.resource, None if earlier is None else earlier.resource))
-        except (RequestError, Unavailable, PeerFault) as error:
-            _log.warning("filing_not_checked", reason=str(error))
+            with waiting_for(MisfiledRecords, _TIME_SHARE * (trio.current_effective_deadline() - trio.current_time())):
+                fault = await self._fault(patient, filing)
+        except (RequestError, P2PLedgerError, trio.TooSlowError) as error:
+            _log.warning("filing_not_checked", reason=str(error) or "no answer in time")
             return
         if fault is not None:
             raise RequestError(fault)
@@ -87,7 +95,7 @@ class MisfiledRecords:
             return []
         found = [one for one in self.visits.values() if name in identifiers_of(one.resource)]
         found += await self._numbered("Encounter", name)
-        return [one for one in found if one.resource.get("status") != "entered-in-error"]
+        return [one for one in found if not is_retracted(one.resource)]
 
     async def _may_share(self, patient: str, filing: Filing, visit: ExtractedResource) -> bool:
         """Return whether the patient is a newborn, or has a stay that is part of this visit."""

@@ -61,6 +61,7 @@ from p2pledger.gateway.writes.transaction_entries import write_request
 from p2pledger.gateway.writes.vault_conditions import OLD_CUSTODIAN, VaultConditions
 from p2pledger.gateway.writes.vault_files import VaultUpload, fingerprint
 from p2pledger.health.fhir.editing import edited
+from p2pledger.health.fhir.filing import is_retracted
 from p2pledger.health.fhir.identity import is_globally_unique
 from p2pledger.health.fhir.inheritance import identifiers_of, sources
 from p2pledger.health.fhir.kept_protection import is_same_content
@@ -414,7 +415,7 @@ class VaultWriter:
 
     def _note_filed(self, query: RecordQuery, pid: bytes, item: ExtractedResource) -> None:
         """Remember the chart for `VaultConditions`. A patient's own record must not block another's result."""
-        if not query.caller.is_patient and item.resource.get("status") != "entered-in-error":
+        if not query.caller.is_patient and not is_retracted(item.resource):
             numbers = (any_of([one]) for one in identifiers_of(item.resource) if all(one.partition("|")))
             self.records.locator.note_filed(pid, item.resource_type, numbers)
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
+from p2pledger.health.fhir.code_tables import codings
 from p2pledger.health.fhir.dates import instants
 from p2pledger.health.fhir.inheritance import links_in
 from p2pledger.health.fhir.resources import objects_in
@@ -16,6 +17,8 @@ from p2pledger.health.fhir.subjects import subject_numbers
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import InvalidInput
 
+STATUS_ELEMENTS = ("status", "lifecycleStatus", "verificationStatus")
+"""Where a record says that it is an error. Goals, allergies and diagnoses have no `status`."""
 _NEWBORN_DAYS = 90
 """How long after a birth the child's records may name the mother's stay. This allows for late results."""
 _DAY = re.compile(r"\d{4}-\d\d-\d\d")
@@ -45,6 +48,12 @@ class Filing:
         texts = (text for one, _ in objects_in(content) for text in one.values() if isinstance(text, str))
         days = today, max((one for one in _days(texts) if one <= today), default=today)
         return any(abs(day - born) <= _NEWBORN_DAYS for born in _days(birth_dates) for day in days)
+
+
+def is_retracted(resource: Resource) -> bool:
+    """Return whether a record is marked as entered in error, so that another chart may have its identifier."""
+    values = [resource.get(name) for name in STATUS_ELEMENTS]
+    return "entered-in-error" in (*values, *(code for _, code in codings(values)))
 
 
 def enclosing_stays(visits: Iterable[Resource]) -> set[str]:

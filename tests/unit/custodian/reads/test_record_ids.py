@@ -91,11 +91,12 @@ async def test_rows_of_format_1_are_read_and_a_newer_format_or_a_damaged_manifes
 async def test_a_partner_cannot_find_out_whose_a_hidden_record_is_or_who_has_a_chart(tmp_path, nursery):
     async with two_charts(tmp_path, readers=("ann",)) as place:
         ben = {"resourceType": "Patient", "id": "ben"}
-        await place.custodian.take_in(bundle(ben, finding("5", **about("ben"))), [("ben", BEN)])
+        visit = {"resourceType": "Encounter", "id": "a1" * 16, **about("ben")}
+        await place.custodian.take_in(bundle(ben, visit, finding("5", **about("ben"))), [("ben", BEN)])
 
         async def ask(gateway, pid, reader=PHYSICIAN.signing):
             links = VaultConnectionPool(nursery, place.hospital.ward.chain.chain, gateway)
-            asked = question(pid, ("Encounter/2", "Observation/5", "Patient/ben"))
+            asked = question(pid, ("Encounter/2", "Observation/5", "Patient/ben", f"Encounter/{visit['id']}"))
             return (await links.ask(place.custodian.address, asked, SharedIdsReply, reader)).names
 
         assert await ask(PARTNER, PID) == ("Observation/5",)

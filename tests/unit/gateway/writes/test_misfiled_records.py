@@ -2,14 +2,18 @@
 
 from contextlib import asynccontextmanager
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
+import trio
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.reads.record_ids import RecordIds
 from p2pledger.custodian.service.database import Tables
 from p2pledger.gateway.errors import NO_UPSTREAM
+from p2pledger.gateway.time_budgets import sharing_budgets
+from p2pledger.gateway.writes.misfiled_records import MisfiledRecords
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.service.http.errors import RequestError
@@ -97,6 +101,28 @@ async def check_uncertain(ask):
     await check_stored(ask, in_visit(HIS) | newborn, in_visit(HIS) | donor)
 
 
+async def check_moved(feed):
+    """A source can move a record of the types without a `status` too, once it has retracted the misfiled one."""
+    unverified = {"verificationStatus": {"coding": [{"code": "entered-in-error"}]}}
+    for kind, element, retraction in (
+        ("AllergyIntolerance", "patient", unverified),
+        ("Goal", "subject", {"lifecycleStatus": "entered-in-error"}),
+    ):
+        for name, more, status in (("ben", {}, 201), ("ann", {}, 422), ("ben", retraction, 200), ("ann", {}, 201)):
+            record = {"resourceType": kind, "identifier": [number("8", "urn:lab")], element: to(f"Patient/{name}")}
+            answer = await feed("PUT", f"{kind}?identifier=urn:lab|8", record | more)
+            assert answer.status_code == status, (kind, answer.text)
+
+
+async def test_lookups_that_hang_leave_time_for_the_write(autojump_clock):
+    stored = SimpleNamespace(search=lambda *_: trio.sleep_forever())
+    with trio.fail_after(10), sharing_budgets():
+        for name in "12345":
+            item = SimpleNamespace(resource=finding("x", **by_number(f"visit-{name}")))
+            await MisfiledRecords(stored, {}, {}).check("ann", item, None)
+    assert trio.current_time() == 2.5
+
+
 async def test_on_a_fhir_server(place, monkeypatch):
     for name in ("ann", "ben"):
         place.patient(name)
@@ -113,6 +139,7 @@ async def test_on_a_fhir_server(place, monkeypatch):
         hidden, none = [await doctor("POST", "Observation", finding("x", **naming(x))) for x in ("hidden", "none")]
         assert (hidden.status_code, hidden.json().get("issue")) == (status, none.json().get("issue"))
         assert (await feed("POST", "Observation", finding("x", **naming("hidden")))).status_code == 422
+    await check_moved(feed)
 
     async def fail(*_):
         raise RequestError(NO_UPSTREAM)
@@ -169,6 +196,7 @@ async def test_a_source_does_not_file_one_result_in_two_charts_of_a_vault(tmp_pa
         assert [await put("1", one) for one in steps] == [201, 422, 200, 201, 200]
         assert [await put(one, BEN) for one in "234"] == [201] * 3
         assert [await put("2", ANN, place.ask), await put("3", ANN, condition="&patient=ann")] == [201] * 2
+        await check_moved(feed)
 
         async def as_released(*_):
             raise Rejected(Code.E_FORMAT, "unknown request")
