@@ -16,12 +16,14 @@ from p2pledger.gateway.time_budgets import sharing_budgets
 from p2pledger.gateway.writes.misfiled_records import MisfiledRecords
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.id_rows import VARIOUS, IdRows, IdUse
 from p2pledger.service.http.errors import RequestError
 from tests.support.client.readers import CUSTODIAN
 from tests.support.health.world import PID
 from tests.support.ledger.ledger import id16
 from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.enrolling import hospital_in
+from tests.unit.gateway.labels.test_stay_copies import erase
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.gateway.writes.test_everyday_writes import to
@@ -203,3 +205,15 @@ async def test_a_source_does_not_file_one_result_in_two_charts_of_a_vault(tmp_pa
 
         monkeypatch.setattr(CustodianClient, "find_unretracted", as_released)
         assert await put("4", ANN) == 201
+
+
+async def test_an_erased_result_or_visit_is_no_longer_anybodys(tmp_path):
+    async with two_charts(tmp_path) as (place, feed):
+        result, path = finding("x", identifier=[number("9", "urn:lab")]), "Observation?identifier=urn:lab|9"
+        del result["id"]
+        stored = await feed("PUT", path, result)
+        for name in (stored.headers["location"].partition("Observation/")[2][:32], HERS):
+            await erase(place, tmp_path, name)
+        assert (await feed("PUT", path, result | BEN | in_visit(HERS))).status_code == 201
+        with place.hospital.ward.vault.index.tables.reading() as rows:
+            assert [*IdRows(rows).uses([f"Encounter/{HERS}"]).values()] == [IdUse(VARIOUS)]
