@@ -1,9 +1,10 @@
 """Collect the records of an International Patient Summary, by ordinary searches in the reader's name."""
 
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from math import inf
 
 import trio
 
@@ -31,6 +32,8 @@ from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.upstream.client import is_outage, responses_within
+from p2pledger.gateway.upstream.notices import outage_warning
 from p2pledger.health.fhir.clinical.codes import CODES, LOINC, SNOMED
 from p2pledger.health.fhir.clinical.documents import QUOTED
 from p2pledger.health.fhir.clinical.elements import text
@@ -102,9 +105,11 @@ class SummaryRecords:
     async def collect(self, author: Mapping[str, object]) -> ReleasedSummary:
         """Search for the records and release them. Raise RequestError as a search does."""
         essential = await self._search(["Patient", *filter(self._is_allowed, _ESSENTIAL)], (), WHOLE)
-        products = await self._products(essential.records)
+        included = IncludedRecords(self.interface, self.records, self.query, self.base)
         found: dict[Search, _Found] = {
             "essential": _Found(essential.records, essential.warnings),
+            "devices": await self._fetch_products(included, essential.records, "Device"),
+            "drugs": await self._fetch_products(included, essential.records, "Medication"),
             "orders": await self._optional("ServiceRequest", [("status", "active")], PAGE_MAX),
             "results": await self._results(),
             "directives": await self._optional("DocumentReference", [("type", _DIRECTIVE_TYPES)], NEWEST_MAX),
@@ -113,10 +118,11 @@ class SummaryRecords:
             "reports": await self._optional("DiagnosticReport", [_NEWEST_FIRST], NEWEST_MAX),
         }
         granted = {name_of(one.item): one for some in found.values() for one in some.records}
+        products = self._products(included, essential.records)
         chart = self._chart([*granted.values()], products, str(author["display"]))
         charts = {one.grant.pid for one in granted.values()}
         documents = SummaryDocuments(chart, partial(self._binary, charts))
-        with _in_spare_time():
+        with _in_spare_time(), self._sharing_time():
             await documents.read()
         quoted = {code: [*documents.quotations(code)] for code in QUOTED}
         sections = [
@@ -172,7 +178,7 @@ class SummaryRecords:
         """Search for records that the summary can do without. A failure becomes a warning."""
         if not self._is_allowed(resource_type):
             return _Found()
-        with _in_spare_time():
+        with _in_spare_time(), self._sharing_time():
             try:
                 page = await self._search([resource_type], filters, Slice(0, count_max, enough=PAGE_MAX))
             except RequestError as failure:
@@ -204,24 +210,37 @@ class SummaryRecords:
         if not self._is_allowed("Observation"):
             return _Found()
         scan = ResultScan(partial(self._search, ["Observation"]), instant(self.query.now_ms - _RECENT_MS)[:10])
-        with _in_spare_time(), suppress(RequestError):
+        with _in_spare_time(), self._sharing_time(), suppress(RequestError):
             await scan.run()
             return _Found([*scan.found.values()], [*scan.warnings, *([] if scan.is_complete else [UNFINISHED])])
         return _Found([*scan.found.values()], [*scan.warnings, _FAILED])
 
-    async def _products(self, records: Sequence[GrantedRecord]) -> dict[str, GrantedRecord]:
-        """Fetch the medications and devices that these records refer to, as far as that succeeds."""
-        included = IncludedRecords(self.interface, self.records, self.query, self.base)
-        targets = [target for one in records if (target := product_target(one.item.resource, self.base))]
-        for kind in ("Device", "Medication"):
-            with _in_spare_time(), suppress(RequestError):
-                await included.add_by_id(records, [one for one in targets if one[0] == kind], self.patient)
+    async def _fetch_products(self, included: IncludedRecords, records: Sequence[GrantedRecord], kind: str) -> _Found:
+        """Add to `included` the medications or devices that these records refer to. Return only a failure's warning."""
+        targets = (product_target(one.item.resource, self.base) for one in records)
+        if not (wanted := [one for one in targets if one and one[0] == kind]):
+            return _Found()
+        with _in_spare_time(), self._sharing_time():
+            try:
+                await included.add_by_id(records, wanted, self.patient)
+            except RequestError as failure:
+                return _Found((), [_FAILED] if is_outage(failure) else [])
+            return _Found((), [_FAILED] if outage_warning(kind) in included.warnings else [])
+        return _Found((), [_FAILED])
+
+    def _products(self, included: IncludedRecords, records: Sequence[GrantedRecord]) -> dict[str, GrantedRecord]:
+        """Return the fetched medications and devices, except those from another hospital than their record's."""
         found = dict(included.found)
         for one in records:  # Two vaults can use one id for different drugs.
             name = "/".join(product_target(one.item.resource, self.base) or ())
             if name in found and len({_hospital_of(one), _hospital_of(found[name])} - {""}) > 1:
                 del found[name]
         return found
+
+    def _sharing_time(self) -> AbstractContextManager[None]:
+        """Keep a type that hangs from using up the time of an emergency's later searches."""
+        left_s = max(trio.current_effective_deadline() - trio.current_time(), 0)
+        return responses_within(left_s / 2 if self.query.is_emergency_read else inf)
 
 
 def _hospital_of(record: GrantedRecord) -> str:

@@ -16,7 +16,9 @@ from p2pledger.health.fhir.clinical.results import latest_places, replaced_place
 from p2pledger.health.fhir.clinical.status import is_current, is_invalid, is_overdue
 from p2pledger.health.fhir.spans import Resource
 
-Search: TypeAlias = Literal["essential", "orders", "directives", "procedures", "results", "reports", "documents"]
+Search: TypeAlias = Literal[
+    "essential", "devices", "drugs", "orders", "directives", "procedures", "results", "reports", "documents"
+]
 """The searches that `summary.py` makes."""
 _PRODUCTS = ("Medication", "Device")
 NEWEST_MAX = 50
@@ -178,14 +180,15 @@ def _is_observed(record: SummaryRecord, kind: str) -> bool:
 
 _OTHER_ALERTS = ("ServiceRequest", "MedicationRequest", "Condition", "Device", "Observation")
 _QUOTING: tuple[Search, ...] = ("essential", "documents")
+_WITH_DRUGS: tuple[Search, ...] = (*_QUOTING, "drugs")
 SECTIONS = (
     Section("Allergies and intolerances", "48765-2", ("AllergyIntolerance",), _QUOTING, _valid),
     Section("Advance directives", "42348-3", ("Consent", "DocumentReference"), ("essential", "directives"), _alerts),
     Section("Alerts", "104605-1", ("Flag",), ("essential",), _current),
     Section("Other warnings", "75310-3", _OTHER_ALERTS, ("essential", "orders", "results"), _other_alerts),
-    Section("Medical devices", "46264-8", ("DeviceUseStatement",), ("essential",), _current),
+    Section("Medical devices", "46264-8", ("DeviceUseStatement",), ("essential", "devices"), _current),
     Section("Pregnancy", "10162-6", ("Observation",), ("results",), _pregnancy),
-    Section("Current medication", "10160-0", ("MedicationStatement", "MedicationRequest"), _QUOTING, _medicines),
+    Section("Current medication", "10160-0", ("MedicationStatement", "MedicationRequest"), _WITH_DRUGS, _medicines),
     Section("Active problems", "11450-4", ("Condition",), _QUOTING, _current),
     Section("Results", "30954-2", ("Observation",), ("results", "reports"), partial(_measurements, are_vital=False)),
     Section("Vital signs", "8716-3", ("Observation",), ("results",), partial(_measurements, are_vital=True)),

@@ -10,8 +10,9 @@ the gateway knows only one address for a record. Responses change it back (`urls
 
 import json
 import re
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from math import inf
 from operator import itemgetter
@@ -90,7 +91,9 @@ _HAPI_OFFSET = re.compile(r"[?&]_getpagesoffset=([0-9]{1,12})")
 _HAPI_CUT_MIN = 2_000
 """With its default pre-fetch thresholds, HAPI cuts no search that has fewer results."""
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
+_NO_ANSWER = "the upstream server does not answer in time"
 _log = structlog.get_logger()
+_response_limit_s: ContextVar[float] = ContextVar("upstream_response_limit_s", default=inf)
 _Keyed: TypeAlias = dict[object, ExtractedResource]
 
 
@@ -547,7 +550,7 @@ class Upstream:
         if len(resource_types) == 1:
             return await find(resource_types[0])
         found, failures = dict[str, UpstreamResult](), list[RequestError]()
-        limit = trio.Semaphore(_SEARCHES_AT_ONCE)
+        limit, listed = trio.Semaphore(_SEARCHES_AT_ONCE), list[Any]()
         with suppress(RequestError):  # Without a CapabilityStatement, try every type.
             listed = [*values_at(await self.capabilities(), ["rest", "resource", "type"])]
             resource_types = [name for name in resource_types if name in listed or not listed]
@@ -558,7 +561,7 @@ class Upstream:
             left_s = max(trio.current_effective_deadline() - trio.current_time(), 0)
             with time_limit(inf if self._outage_warnings is None else left_s / 2):
                 return await find(name)
-            raise RequestError(NO_UPSTREAM, "the upstream server does not answer in time")
+            raise RequestError(NO_UPSTREAM, _NO_ANSWER)
 
         async def of_type(name: str) -> None:
             async with limit:
@@ -570,9 +573,11 @@ class Upstream:
                         found[name] = UpstreamResult([], (f"The upstream server refuses to list {name} records.",))
                     elif self.try_to_skip(name, failure):
                         skipped.append(failure)
-                    elif failure.fault is not NOT_FOUND:  # The server does not have this type.
+                    elif failure.fault is not NOT_FOUND:
                         failures.append(failure)
                         nursery.cancel_scope.cancel()
+                    elif name in listed:  # Otherwise, 404 means that the server does not have this type.
+                        found[name] = UpstreamResult([], (outage_warning(name),))
 
         async with trio.open_nursery() as nursery:
             for name in resource_types:
@@ -635,7 +640,19 @@ class Upstream:
     async def _request(self, url: str) -> tuple[int, Mapping[str, str], bytes]:
         # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.
         headers = {"Accept": FHIR_JSON, "Prefer": "handling=strict", "Cache-Control": "no-cache", **CONSISTENT}
-        return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
+        with trio.move_on_after(_response_limit_s.get()):
+            return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
+        raise RequestError(NO_UPSTREAM, _NO_ANSWER)
+
+
+@contextmanager
+def responses_within(limit_s: float) -> Iterator[None]:
+    """Fail each upstream request of the block that takes longer. A search with many quick pages is not cut short."""
+    outer = _response_limit_s.set(limit_s)
+    try:
+        yield
+    finally:
+        _response_limit_s.reset(outer)
 
 
 def _changed_until(filters: Sequence[tuple[str, str]], time: str) -> list[tuple[str, str]]:

@@ -1,14 +1,20 @@
 """A doctor who breaks the glass gets what a half-broken FHIR server can still serve, and is told what is missing."""
 
+from functools import partial
+
 import httpx2
 import pytest
 import trio
 from starlette.requests import Request
 from starlette.responses import Response
+from trio.testing import MockClock
 
+from p2pledger.gateway.upstream import client
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import LINKS_UNKNOWN, outage_warning
+from p2pledger.service.http.client import client as http_client
 from tests.unit.gateway.enrolling import hospital_in, link, person
+from tests.unit.gateway.operations.test_summary import prescription
 from tests.unit.gateway.people.test_enrolment import object_with_wallet
 from tests.unit.gateway.place import HospitalServer, ids
 
@@ -98,9 +104,12 @@ async def test_without_patients_an_emergency_goes_by_recorded_merges_and_their_b
             assert (await pulses("eve")).status_code == 502
 
 
-@pytest.mark.parametrize("status", [429, 503, None])
-async def test_a_type_that_is_overloaded_or_hangs_is_skipped_too(autojump_clock, status):
+@pytest.mark.parametrize("status", [404, 429, 503, None])
+async def test_a_type_that_is_gone_overloaded_or_hangs_is_skipped_too(autojump_clock, status):
     async def answer(request):
+        if request.url.path.endswith("metadata"):
+            body = b'{"resourceType":"CapabilityStatement","rest":[{"resource":[{"type":"Task"},{"type":"Flag"}]}]}'
+            return httpx2.Response(200, stream=httpx2.ByteStream(body))
         if not request.url.path.endswith("Task"):
             body = b'{"resourceType":"Bundle","entry":[{"resource":{"resourceType":"Flag","id":"a"}}]}'
             return httpx2.Response(200, stream=httpx2.ByteStream(body))
@@ -111,4 +120,34 @@ async def test_a_type_that_is_overloaded_or_hangs_is_skipped_too(autojump_clock,
     server = Upstream(httpx2.AsyncClient(transport=httpx2.MockTransport(answer)), "http://127.0.0.1/fhir", 100)
     with trio.fail_after(30):
         found = await server.skipping_outages(warnings := []).records_of(["Task", "Flag"], "ann")
-    assert (len(found.items), warnings) == (1, [outage_warning("Task")])
+    assert (len(found.items), [*warnings, *found.warnings]) == (1, [outage_warning("Task")])
+
+
+@pytest.fixture
+def clock():
+    return MockClock(rate=1)
+
+
+@pytest.mark.slow
+async def test_a_type_that_hangs_costs_an_emergency_summary_no_other_type(tmp_path, monkeypatch, clock):
+    get = client.get_with_headers
+
+    async def hanging(kind, http, url, *more):
+        if f"/{kind}?" in url or f"/{kind}/" in url:
+            clock.jump(max(trio.current_effective_deadline() - trio.current_time(), 0))
+            await trio.sleep_forever()
+        return await get(http, url, *more)
+
+    async with hospital_in(tmp_path, monkeypatch) as hospital, http_client(600) as http:
+        hospital.has("ann")
+        hospital.place.http = http
+        operation = {"resourceType": "Procedure", "id": "bypass", "status": "completed", "subject": ANN}
+        for record in (*CHART, operation, prescription("Medication/9") | {"subject": ANN}):
+            hospital.place.behind.put(record)
+        titles = {"ServiceRequest": "Other warnings", "Observation": "Results", "Medication": "Current medication"}
+        for kind, title in titles.items():
+            monkeypatch.setattr(client, "get_with_headers", partial(hanging, kind))
+            summary = await hospital.in_emergency(SUMMARY)
+            assert {"nuts", "bypass"} <= {*ids(summary)}, kind
+            sections = {one["title"]: one for one in summary.json()["entry"][0]["resource"]["section"]}
+            assert "could not be retrieved" in sections[title]["text"]["div"], kind
