@@ -281,7 +281,8 @@ def _require_access(answers: Sequence[SourceAnswer]) -> None:
         raise RequestError(own.fault)
     if not any(one.page for one in others):
         # The status stays as it is, because applications offer to break the glass when they get a 403.
-        warnings = [text for one in others for text in one.warnings]
+        # Only failures are named. The lack of an identifier would tell an unknown patient from a closed chart.
+        warnings = [text for one in others if one.has_failed for text in one.warnings]
         raise RequestError(replace(own.fault, text=" ".join([own.fault.text, *warnings])) if warnings else own.fault)
 
 

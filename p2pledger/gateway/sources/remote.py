@@ -90,6 +90,10 @@ _SEARCHED = Grant(Basis.OTHER_CUSTODIAN)
 """The grant for a chart that the other member has searched, even if it has found nothing."""
 
 
+class NoSharedIdentifier(RequestError):
+    """A refusal for a patient who has no identifier by which the other member could find her."""
+
+
 @dataclass(frozen=True, slots=True)
 class RemoteGateway:
     """Another member's gateway."""
@@ -269,7 +273,10 @@ class RemoteGatewayReader:
         if not types:
             raise RequestError(NOT_SUPPORTED)
         exchange = self._exchange(requester)
-        pid = await self._pid(query, exchange, patient)
+        try:
+            pid = await self._pid(query, exchange, patient)
+        except NoSharedIdentifier as error:
+            raise NoSharedIdentifier(refusal(query, member).fault) from error
         shown = None
         # Whether the gateway is reported as silent must not depend on whether the patient is known there.
         if pid is not None or not self.remote.identifiers:
@@ -278,7 +285,10 @@ class RemoteGatewayReader:
             request = AskRecords(custodian, requester.keys.account, about, requester.purpose, asked_ms, types, given)
             shown = await self._search(_Search(query, patient, exchange, request, part, pid is not None))
         if shown is None:
-            self._found.pop(_visit(requester, patient), None)
+            was_found = self._found.pop(_visit(requester, patient), None)
+            # A closed chart that our table links must look like one that it does not link.
+            if pid and not was_found and self.remote.identifiers and not (await self._identity(patient))[0]:
+                raise NoSharedIdentifier(refusal(query, member).fault)
             raise refusal(query, member)
         locations = {
             f"{kind or ''}/{name}": Location(patient, name_of(item))
@@ -310,9 +320,12 @@ class RemoteGatewayReader:
         visit = _visit(exchange.requester, patient)
         return self._found.get(visit) or await self._flights.run(visit, partial(self._find, query, exchange, patient))
 
+    async def _identity(self, patient: str) -> tuple[tuple[tuple[str, str], ...], str]:
+        return await Demographics(self.directory, self.upstream).of(patient, self.remote.identifiers)
+
     async def _find(self, query: RecordQuery, exchange: Exchange, patient: str) -> bytes | None:
         remote = self.remote
-        identifiers, birth_date = await Demographics(self.directory, self.upstream).of(patient, remote.identifiers)
+        identifiers, birth_date = await self._identity(patient)
         requester, asked_ms = exchange.requester, Millis(query.now_ms)
         request = FindPatient(
             Bytes16(remote.organisation), requester.keys.account, requester.purpose, asked_ms, identifiers, birth_date
@@ -321,6 +334,8 @@ class RemoteGatewayReader:
             found = await exchange.find(request)
         except OldRelease as error:
             raise RequestError(_NO_DISCOVERY) from error
+        if not identifiers:  # Only now, so that an unknown patient takes as long as one whose charts are closed.
+            raise NoSharedIdentifier(NOT_FOUND)
         if found.is_doubtful:
             raise RequestError(DOUBTFUL)
         if found.pid is not None:

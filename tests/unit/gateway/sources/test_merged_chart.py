@@ -192,6 +192,18 @@ def _without_times(answer: httpx2.Response) -> bytes:
     return repr(found).encode()
 
 
+async def test_an_open_chart_without_a_shared_identifier_says_that_records_may_be_missing(lake: Place) -> None:
+    lake.patient("ben", observation("3"))
+    lake.patient("cem")
+    lake.behind.put(person("cem", "756.3"))
+    refusals = [await lake.get(f"Observation?patient={one}") for one in ("ben", "cem", "nobody")]
+    assert {(one.status_code, one.text) for one in refusals} == {(403, refusals[0].text)}
+    lake.consent("ben")
+    answer = await lake.get("Observation?patient=ben")
+    (warning,) = warnings(answer)
+    assert matches(answer) == ["3"] and "City may be missing: this patient has no shared identifier" in warning
+
+
 async def test_a_different_birth_date_stops_the_match_and_says_so(place: Place, lake: Place) -> None:
     place.behind.put(person("17", "756.1", born="1981-02-03"))
     assert warnings(await lake.get(SEARCH)) == []
