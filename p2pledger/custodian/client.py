@@ -99,7 +99,15 @@ from p2pledger.records.wire.details_wire import (
     ListGaps,
     ListRemainingLines,
 )
-from p2pledger.records.wire.discovery_wire import BirthDate, GetBirthDate, GetIdentity, IdentityReply, SharedIdentity
+from p2pledger.records.wire.discovery_wire import (
+    BirthDate,
+    GetBirthDate,
+    GetIdentity,
+    GetRegistration,
+    IdentityReply,
+    RegistrationReply,
+    SharedIdentity,
+)
 from p2pledger.records.wire.enrolment_wire import (
     ENTRIES_MAX,
     WAIT_MS_MAX,
@@ -649,6 +657,15 @@ class CustodianClient:
     async def identity(self, pid: bytes, systems: Sequence[str]) -> SharedIdentity:
         """Return a patient's identifiers in these systems and her birth date. Release 0.4.0 raises E_FORMAT."""
         return (await self.links.ask(self.address, GetIdentity(Bytes16(pid), tuple(systems)), IdentityReply)).identity
+
+    async def registration(self, pid: bytes) -> bytes:
+        """Return the Patient resource that stands in for a missing record. Release 0.4.0 has none."""
+        try:
+            return (await self.links.ask(self.address, GetRegistration(Bytes16(pid)), RegistrationReply)).patient
+        except Rejected as error:
+            if error.code is not Code.E_FORMAT:
+                raise
+            return b""
 
     async def check_policies(
         self, reader: AccountKey, requests: Sequence[AccessRequest], cosigners: tuple[AccountKey, ...] = ()

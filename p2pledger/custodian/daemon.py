@@ -38,7 +38,6 @@ from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.patients.link_lookups import FollowLinks, LinkLookups
 from p2pledger.custodian.patients.survey import SURVEY_EVERY_S, survey
 from p2pledger.custodian.reads.index_keeper import IndexKeeper
-from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.reads.withheld import WithheldRows
 from p2pledger.custodian.service.database import custodian_of, office_location, open_stand_in, open_tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
@@ -312,7 +311,7 @@ class VaultProcess:
         gateways = own | partner_keys(home.config)
         self._scopes, self._upkeep = AccessScopes(tables), Upkeep(home, tables, node)
         self._survey = partial(survey, tables, custodian, vault)
-        self._restores = RestoreWatcher(lambda: node.ledger, home, tables, LostRecords(tables, vault))
+        self._restores = RestoreWatcher(lambda: node.ledger, home, tables, self._dispatcher.lost)
         self._briefers = {
             place: FailoverUpdater(vault, tables, gateways, node.now_ms) for place in failover_replicas_of(home)
         }

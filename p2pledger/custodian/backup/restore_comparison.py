@@ -7,6 +7,7 @@ stored before it is sent. A patient who has her own wallet proves nothing, becau
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 import structlog
@@ -21,7 +22,7 @@ from p2pledger.custodian.patients.enrolment_sender import TO_CONVERT
 from p2pledger.custodian.patients.index import MISSING, NAMES, IndexRows
 from p2pledger.custodian.patients.merges import TABLE as MERGES
 from p2pledger.custodian.patients.merges import MergeRows
-from p2pledger.custodian.reads.lost_records import LostRecords
+from p2pledger.custodian.reads.lost_records import RESTORES, LostRecords
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.custodian.staff.account_marks import AccountMarks
 from p2pledger.health import state_keys
@@ -36,7 +37,6 @@ from p2pledger.primitives.errors import ConfigError, P2PLedgerError
 from p2pledger.service.database.restores import UNKNOWN_AGE, BackupMark
 from p2pledger.state.view import StateView
 
-RESTORES = "restores"
 _COMPARED = "last comparison with the chain"
 """The height and time of the last comparison, by chain id."""
 _POLL_S, _RETRY_S_MAX = 1.0, 15.0
@@ -222,8 +222,9 @@ class RestoreWatcher:
     """Whether the first attempt is over. One that fails is repeated."""
     is_held: bool = False
     missing: int = 0
-    _restores: int | None = None
-    """How many restores there had been when the vault was last compared. A command may record one too."""
+
+    def __post_init__(self) -> None:
+        self.lost.is_due = True  # Before the first request is answered.
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -231,7 +232,9 @@ class RestoreWatcher:
         while True:
             try:
                 if await trio.to_thread.run_sync(is_uncompared, self.tables):
-                    is_due = self.is_held = True
+                    is_due = self.is_held = self.lost.is_due = True
+                elif not self.home.state.is_dir():  # The service in the node's home has made the comparison.
+                    is_due = False
                 if is_due:
                     await compare(self.ledger(), self.home, self.tables)
                 self._report(await trio.to_thread.run_sync(self.tables.count, MISSING))
@@ -246,10 +249,16 @@ class RestoreWatcher:
             await trio.sleep(pause_s)
 
     def _compare_vault(self) -> None:
-        if self.home.state.is_dir() and (restores := self.tables.count(RESTORES)) != self._restores:
-            with home_state(self.home) as state:
-                self.lost.compare(self.home.card.organisation, state)
-            self._restores = restores
+        if not self.home.state.is_dir():
+            self.lost.is_due = self.lost.is_restore_uncompared()
+        elif self.lost.is_due or self.lost.is_restore_uncompared():  # A command may record a restore too.
+            self.lost.is_due = True
+            self.lost.compare(self.home.card.organisation, self._open_state)
+            self.lost.is_due = False
+
+    def _open_state(self) -> AbstractContextManager[StateView]:
+        trio.from_thread.check_cancelled()  # The service must be able to stop during a long comparison.
+        return home_state(self.home)
 
     def _report(self, missing: int) -> None:
         if missing and not self.missing:

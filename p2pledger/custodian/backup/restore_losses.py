@@ -16,7 +16,6 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.custodian.backup.restore_comparison import (
-    RESTORES,
     Restore,
     compare_if_restored,
     has_wallet,
@@ -30,6 +29,7 @@ from p2pledger.custodian.daemon import accepted_as_lost, committed_batches, own_
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.patients.enrolment_hold import missing_patients
 from p2pledger.custodian.patients.index import NAMES, IndexRows
+from p2pledger.custodian.reads.lost_records import RESTORES
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
 from p2pledger.custodian.staff.identity_rows import Enrolled
 from p2pledger.custodian.staff.list_file import read_staff_file

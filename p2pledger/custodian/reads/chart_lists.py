@@ -42,6 +42,7 @@ from p2pledger.records.staff_access import unknown_record
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.records.wire.custodian_wire import (
+    DOUBT_MARK,
     LOSS_MARK,
     AllowedPart,
     AllowedRecord,
@@ -148,6 +149,8 @@ class ChartLists:
             reply = structs.replace(reply, merged=tuple(merged))
         if allowed.parts:
             return reply
+        if not terms.startswith(LOSS_MARK) and await self._may_lack_all(held.pid):
+            reply = structs.replace(reply, stamp=(DOUBT_MARK + terms[-len(DOUBT_MARK) :]))
         refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
         card = await self._refusing_card(judge, request.question)
         return structs.replace(reply, refusing_card=card, is_restricted_here=judge.is_restricted_here(refusal))
@@ -232,8 +235,19 @@ class ChartLists:
             setting.default_policy,
             None if reader is None else (reader.did, reader.roles, reader.groups, reader.may_break_glass),
         )
-        terms = (LOSS_MARK if lost else b"") + sha256(encode(facts))
+        terms = await self._mark(lost) + sha256(encode(facts))
         return terms[:_HALF] + sha256(encode(sorted(batches)))[:_HALF]
+
+    async def _mark(self, lost: Sequence[LostBatch]) -> bytes:
+        """Return the mark of a chart that has lost these batches, or nothing if it is taken to be complete."""
+        if lost:
+            return LOSS_MARK
+        if self._lost is None or not self._lost.is_due:
+            return b""
+        return DOUBT_MARK if await trio.to_thread.run_sync(self._lost.is_restore_uncompared) else b""
+
+    async def _may_lack_all(self, pid: bytes) -> bool:
+        return self._lost is not None and await trio.to_thread.run_sync(self._lost.may_lack_all, pid)
 
     async def _lost_batches(self, pids: Collection[bytes]) -> list[LostBatch]:
         """Return the batches that these charts lack, except those whose records have all been erased."""
@@ -256,10 +270,11 @@ class ChartLists:
     ) -> PageReply:
         """Return some of the records that the reader would be allowed. Raises Unavailable or StoreError."""
         wanted = {name for window in request.windows for name in classes_in(window)}
-        if await self._lost_batches([request.pid]):  # An empty list must not read as "none recorded".
-            coverage = {name: "limited" if level == "full" else level for name, level in coverage.items()}
+        mark = await self._mark(await self._lost_batches([request.pid]))
         async with self._listing:
             chart, manifests = await self._chart(request.pid)
+            if mark or (not manifests and await self._may_lack_all(request.pid)):  # Then "none recorded" is unknown.
+                coverage = {name: "limited" if level == "full" else level for name, level in coverage.items()}
             chart = replace(chart, entries=tuple(one for one in chart.entries if one.resource_class in wanted))
             preview = await self._preview(await self._judge(reader, request.pid, colleague), request, manifests)
             if not chart.entries:

@@ -5,8 +5,10 @@ restore. A noted batch counts as lost only while the vault lacks it, so a repair
 """
 
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from itertools import islice
 
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.health import state_keys
@@ -17,7 +19,16 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.records.vault import Vault
 from p2pledger.state.view import StateView
 
+RESTORES = "restores"
+"""The table of the restores that the database has been through, which `restore_comparison` writes."""
 _TABLE = "lost batches"
+_COMPARED, _COUNT = "last comparison of the vault", b"restores"
+_ROWS_AT_ONCE = 1_000_000
+"""Bounds a comparison's memory, and how long it keeps the service's other tasks from the state.
+
+It is large, because opening the state reads the node's whole write buffer.
+"""
+_OpenState = Callable[[], AbstractContextManager[StateView]]
 
 
 class LostBatch(Record, frozen=True):
@@ -29,12 +40,14 @@ class LostBatch(Record, frozen=True):
     """The versions that it has replaced. They look current in the vault, but the chain refuses their keys."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LostRecords:
     """One vault's lost batches, by patient. The calls block, and raise StoreError."""
 
     tables: Tables
     vault: Vault
+    is_due: bool = False
+    """Whether the service is waiting for a comparison, so that `of` may be incomplete."""
 
     def of(self, pids: Collection[bytes]) -> list[LostBatch]:
         """Return the batches that these charts still lack."""
@@ -42,19 +55,58 @@ class LostRecords:
         noted = (one for data in rows for one in decode(tuple[LostBatch, ...], data, ROW_BYTES_MAX))
         return [one for one in noted if not self.vault.has_batch(one.batch_id)]
 
-    def compare(self, organisation: bytes, state: StateView) -> None:
-        """Note the organisation's batches that this state has and the vault lacks."""
-        missing = {key[1:] for key, data in state.scan(state_keys.BATCH) if organisation in data}
-        if missing:  # The chain comes first, because a batch is stored before it is committed.
-            missing.difference_update(self.vault.batches())
-        lost = defaultdict[bytes, list[LostBatch]](list)
-        for batch_id in sorted(missing):
-            batch = batch_of(batch_id, state)
-            if batch is not None and batch.terms.custodian == organisation:
-                versions = (decode_version(data) for _, data in state.scan(state_keys.versions(batch_id)))
-                superseded = tuple(one.earlier for one in versions if one.earlier is not None)
-                lost[batch.terms.pid].append(LostBatch(batch_id, batch.terms.n, superseded))
+    def is_restore_uncompared(self) -> bool:
+        """Return whether no service has compared the vault since the last restore."""
+        with self.tables.reading() as rows:
+            compared = int(rows.get(_COMPARED, _COUNT) or 0)
+            return rows.backup_mark() is not None or rows.count(RESTORES) != compared
+
+    def may_lack_all(self, pid: bytes) -> bool:
+        """Return whether a chart may look empty only because of a loss that has not been noted."""
+        if self.is_due:
+            return True
+        indexed = self.vault.index.batches_of(pid)
+        return bool(indexed) and not any(map(self.vault.has_batch, indexed)) and not self.of([pid])
+
+    def compare(self, organisation: bytes, open_state: _OpenState) -> None:
+        """Note the organisation's batches that the chain has and the vault lacks."""
+        restores, lost = self.tables.count(RESTORES), defaultdict[bytes, list[LostBatch]](list)
+        missing = self._absent(_batch_ids(organisation, open_state))
+        while some := [*islice(missing, _ROWS_AT_ONCE)]:
+            with open_state() as state:
+                for batch_id in some:
+                    batch = batch_of(batch_id, state)
+                    if batch is not None and batch.terms.custodian == organisation:
+                        lost[batch.terms.pid].append(LostBatch(batch_id, batch.terms.n, _superseded(batch_id, state)))
         if lost:
             self.tables.put(_TABLE, {pid: encode(tuple(batches)) for pid, batches in lost.items()})
         if repaired := [pid for pid, _ in [*self.tables.all(_TABLE)] if pid not in lost and not self.of([pid])]:
             self.tables.delete(_TABLE, repaired)
+        if self.is_restore_uncompared():
+            self.tables.put(_COMPARED, {_COUNT: str(restores).encode()})
+
+    def _absent(self, ascending: Iterator[bytes]) -> Iterator[bytes]:
+        """Yield the ids that one listing of the vault lacks. `of` ignores a batch that was stored meanwhile."""
+        stored = self.vault.batches()
+        current: bytes | None = b""
+        for batch_id in ascending:
+            while current is not None and current < batch_id:
+                current = next(stored, None)
+            if current != batch_id:
+                yield batch_id
+
+
+def _batch_ids(organisation: bytes, open_state: _OpenState) -> Iterator[bytes]:
+    """Yield the ids of the batches that mention an organisation, in ascending order."""
+    start: bytes | None = b""
+    while start is not None:
+        with open_state() as state:
+            rows = state.scan(state_keys.BATCH, start)
+            found = [key[1:] for key, data in islice(rows, _ROWS_AT_ONCE) if organisation in data]
+            start = next((key[1:] for key, _ in rows), None)
+        yield from found
+
+
+def _superseded(batch_id: bytes, state: StateView) -> tuple[RecordRef, ...]:
+    versions = (decode_version(data) for _, data in state.scan(state_keys.versions(batch_id)))
+    return tuple(one.earlier for one in versions if one.earlier is not None)

@@ -43,6 +43,7 @@ from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.reads.proxy_requests import ProxyRequests
 from p2pledger.custodian.reads.record_filters import RecordFilters, SearchableElements
 from p2pledger.custodian.reads.record_ids import RecordIds
+from p2pledger.custodian.reads.registered_patient import registered_patient
 from p2pledger.custodian.reads.release_judge import ReleaseJudge
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.request_rules import Senders, node_request, patient_in, refusal, rule_for
@@ -132,9 +133,11 @@ from p2pledger.records.wire.discovery_wire import (
     FindChart,
     GetBirthDate,
     GetIdentity,
+    GetRegistration,
     IdentityReply,
     KeepEmergencyNote,
     ReadEmergencyNote,
+    RegistrationReply,
 )
 from p2pledger.records.wire.effects_wire import (
     DescribeEffects,
@@ -235,7 +238,8 @@ class CustodianDispatcher:
         self.staff = Staff(ledger, wallet, tables, staff_list)
         self.patients = PatientRegistry(tables, ledger, custodian)
         label_files = LabelFiles(labels, tables, tables.local)
-        self._lists = ChartLists(ledger, vault, self._cards, custodian, LostRecords(tables, vault))
+        self.lost = LostRecords(tables, vault)
+        self._lists = ChartLists(ledger, vault, self._cards, custodian, self.lost)
         self.record_ids = RecordIds(tables, vault, self._lists)
         misfiled = MisfiledRecords(vault, tables, custodian, self.record_ids, ledger)
         self._intake = RecordIntake(
@@ -464,6 +468,9 @@ class CustodianDispatcher:
                 return BirthDate(await self.identities.birth_date(request.pid))
             case GetIdentity():
                 return IdentityReply(await self.identities.in_systems(request.pid, request.systems))
+            case GetRegistration():
+                found = await trio.to_thread.run_sync(registered_patient, self._directory, self.lost, request.pid)
+                return RegistrationReply(found)
             case KeepEmergencyNote():
                 await self.summaries.keep(request)
                 return Done()

@@ -19,6 +19,7 @@ from p2pledger.records.wire.discovery_wire import (
     FindChart,
     GetBirthDate,
     GetIdentity,
+    GetRegistration,
     KeepEmergencyNote,
     ReadEmergencyNote,
 )
@@ -124,7 +125,8 @@ _TABLE = (
     (wire.ProposeConsent | wire.ProposeEnd | wire.ListProposed, OWN | PATIENT, FAILS),
     (wire.ProposeUpstreamConsent, OWN, FAILS),
     # Patients, their keys and their proxies
-    (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers | GetBirthDate | GetIdentity, OWN, ANSWERED),
+    (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers, OWN, ANSWERED),
+    (GetBirthDate | GetIdentity | GetRegistration, OWN, ANSWERED),
     (EnrolPatients | EnrolWithDetails | EnrolForRead | EnrolInEmergency | ListWaitingPatients, OWN, ANSWERED),
     (IdentifyPatient, OWN, FAILS),
     (ExchangeSpareKeys, OWN | PATIENT, FAILS),

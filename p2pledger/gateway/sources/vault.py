@@ -73,6 +73,7 @@ from p2pledger.gateway.time_budgets import waiting_for
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT
 from p2pledger.health.consent import proxies
 from p2pledger.health.fhir.compartments import RELATED_CLASSES
+from p2pledger.health.fhir.editing import edited
 from p2pledger.health.fhir.identity import is_globally_unique
 from p2pledger.health.fhir.inheritance import RecordLinks
 from p2pledger.health.fhir.meta import with_meta
@@ -83,6 +84,7 @@ from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.records.lost_labels import dump
 from p2pledger.records.reader import OpenedRecord
 from p2pledger.records.staff_access import SESSION_MS
+from p2pledger.records.wire.custodian_wire import DOUBT_MARK, LOSS_MARK
 from p2pledger.service.http.errors import Fault, RequestError
 
 T = TypeVar("T")
@@ -100,7 +102,10 @@ _EXPORT_BATCH_SIZE = 50
 _IDS_SHARE = 0.25
 """The part of a custodian's timeout that a request waits to learn about shared ids. It waits for the list too."""
 _NO_PID = bytes(16)
-_HAS_LOST = "has lost records or corrections of this patient, so this answer may be incomplete. Ask the patient"
+_LOSSES = {
+    LOSS_MARK: "has lost records or corrections of this patient, so this answer may be incomplete. Ask the patient",
+    DOUBT_MARK: "has yet to check its vault for lost records, so this answer may be incomplete",
+}
 _SILENT = "does not answer just now"
 _SOMEBODY_ELSE = "has another birth date for this patient, so its records are left out. Have the identifiers checked"
 _UNCOMPARED = "has not confirmed the birth date. Check that its records are this patient's"
@@ -220,6 +225,9 @@ class VaultReader:
                 readable = (await self._readable(query, requester, patient))[0]
                 of_type = (one for one in readable if one.record.resource_type == resource_type)
                 named = [one for one in of_type if await self._has_id(one, identifier)]
+                is_unfiled = (resource_type, identifier, which) == ("Patient", patient, "") and not named
+                if is_unfiled and (registered := await self._registered(query, requester, patient)):
+                    return gate.select_granted(query, registered)
                 if which.strip("*"):
                     named.sort(key=lambda one: version_id(one.record.ref) != which)
                 elif len(named) > 1 and resource_type != "Patient":  # Each custodian has a Patient for the same person.
@@ -450,6 +458,9 @@ class VaultReader:
             readable += await self._of_duplicates(query, requester, patient)
             warnings += {_PARTLY_OPEN for one in readable if one.is_partial}
         elif all(one.record.resource_type != "Patient" for one in readable):
+            if registered := await self._registered(query, requester, patient):
+                found = LocalSearch.of("Patient", parameters).results(registered, lambda one: one.item.resource)
+                return gate.select_granted(query, part.ranked(found), part, [chart_grant]).with_warnings(warnings)
             warnings.append(_NO_PATIENT)
         chart_grants = [chart_grant]  # An empty result is logged too.
         timeouts_s = {vault.custodian.organisation: vault.timeout_s for vault in self.vaults}
@@ -477,8 +488,10 @@ class VaultReader:
         listed = [vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED)]
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
         warnings += [f"Records of {name} {_FROM_A_COPY}." for name in copied]
-        lacking = self.sessions.with_losses(requester, patient)
-        warnings += [f"{vault.name} {_HAS_LOST}." for vault in listed if vault.custodian.organisation in lacking]
+        stamps = self.sessions.stamps(requester, patient)
+        for vault in listed:
+            stamp = stamps.get(vault.custodian.organisation, b"")
+            warnings += [f"{vault.name} {text}." for mark, text in _LOSSES.items() if stamp.startswith(mark)]
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
         if any(one.is_partial for one in readable):
@@ -500,11 +513,31 @@ class VaultReader:
             if (access := self.sessions.empty_access(requester, vault.custodian, pid))
         }
 
-    async def _own_chart(self, vault: VaultCustodian, pid: bytes) -> PatientChart | None:
+    async def _registered(self, query: RecordQuery, requester: Requester, patient: str) -> Sequence[GrantedRecord]:
+        """Return a Patient with the details from her admission, if our vault has none and the reader may see one."""
+        for vault, pid in await self._charts(patient) if query.is_about(patient) else ():
+            is_open = vault.custodian.organisation in self.sessions.stamps(requester, patient)
+            if not (is_open and vault.is_primary) or vault.may_be_from_replica:
+                continue
+            if not (details := await vault.custodian.registration(pid)):
+                continue
+            item = edited({**json.loads(details), "id": patient})
+            load_chart = partial(self._own_chart, vault, pid, "Patient")
+            if gate.is_within_limits(query, item) and (
+                access := await self.sessions.registration_access(
+                    requester, vault.custodian, pid, query.now_ms, load_chart
+                )
+            ):
+                return Grant(Basis.DECISION, pid, requester.purpose, (access,)).for_records([item], patient)
+        return ()
+
+    async def _own_chart(
+        self, vault: VaultCustodian, pid: bytes, kind: str = "AllergyIntolerance"
+    ) -> PatientChart | None:
         """Return what decides access to a chart in the primary vault. A replica cannot say that it is empty."""
         if not vault.is_primary or vault.may_be_from_replica or not isinstance(self.directory, MemberDirectory):
             return None
-        return await PatientChart.of(self.directory, pid, "AllergyIntolerance")
+        return await PatientChart.of(self.directory, pid, kind)
 
     async def _doubts(
         self, requester: Requester, readable: Sequence[Readable], empty: Mapping[str, Grant], types: Sequence[str]

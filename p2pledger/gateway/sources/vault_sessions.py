@@ -43,7 +43,7 @@ from p2pledger.records.request_scope import needed
 from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.records.wire.custodian_wire import LOSS_MARK, AllowedRecord, DoubtsReply
+from p2pledger.records.wire.custodian_wire import AllowedRecord, DoubtsReply
 from p2pledger.records.wire.search_wire import FetchWithKeys
 from p2pledger.service.http.errors import RequestError
 
@@ -134,6 +134,8 @@ class _Session:
     doubts: DoubtsReply | None = None
     """What the list lacks in doubt or because of a merge. None if the custodian has yet to be asked."""
     empty: EmptyAccess | None = None
+    registration: EmptyAccess | None = None
+    """The access to the personal details of a patient who has no Patient record."""
     lock: ExtraTimeLock = field(default_factory=ExtraTimeLock)
     checks_begun: int = 0
     last_check: int = 0
@@ -193,6 +195,20 @@ class VaultSessions:
         """Return the reader's access if `records` last found the chart open, but without a record to show."""
         session = self._sessions.get(_key(requester, custodian, pid))
         return None if session is None else session.empty
+
+    async def registration_access(
+        self, requester: Requester, custodian: CustodianClient, pid: bytes, now_ms: int, load_chart: _LoadChart
+    ) -> bytes | None:
+        """Return the id of an access to a patient's personal details, if `records` has just listed her chart."""
+        if (session := self._sessions.get(_key(requester, custodian, pid))) is None:
+            return None
+        async with session.lock.held():
+            if requester.purpose == "BTG":  # The glass opens all or nothing, and must not be broken a second time.
+                access = session.records[0].ticket if session.records else session.empty
+            else:
+                held = session.registration if session.registration and now_ms < session.registration.until_ms else None
+                access = session.registration = await self._open_empty(requester, held, load_chart)
+        return None if access is None else access.access_id
 
     async def doubts(self, requester: Requester, custodian: CustodianClient, pid: bytes) -> DoubtsReply:
         """Return what the last list from `records` lacks, as far as the custodian's release can tell."""
@@ -290,11 +306,11 @@ class VaultSessions:
         found = {found.record.ref: found for found in await self._request_access(requester, pid, one.custodian, served)}
         return tuple(found[ref] for ref in newest_first if ref in found)
 
-    def with_losses(self, requester: Requester, patient: str) -> set[bytes]:
-        """Return the custodians that lacked records of a chart, or of a merged one, when `records` last listed it."""
-        marked = (one for one in self._of_reader(requester) if one.stamp.startswith(LOSS_MARK))
+    def stamps(self, requester: Requester, patient: str) -> dict[bytes, bytes]:
+        """Return the stamps of a patient's last lists, by custodian. They tell whether records are lost."""
         # A warning about a closed chart would reveal that its custodian knows the patient.
-        return {one.custodian.organisation for one in marked if one.patient == patient and (one.records or one.empty)}
+        opened = (one for one in self._of_reader(requester) if one.patient == patient and (one.records or one.empty))
+        return {one.custodian.organisation: one.stamp for one in opened}
 
     def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
         """Return the patients whose charts have listed a record for this reader. This only says where to look."""

@@ -694,6 +694,8 @@ class ProposalsReply(Record, frozen=True, tag=37):
 
 LOSS_MARK = b"has lost"
 """How a stamp begins if the vault has lost records of the chart. Released gateways would refuse a further field."""
+DOUBT_MARK = b"may lack"
+"""How a stamp begins if the vault cannot tell that yet."""
 
 
 class ChangedReply(Record, frozen=True, tag=201):

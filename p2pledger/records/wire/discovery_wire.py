@@ -96,6 +96,22 @@ class IdentityReply(Record, frozen=True, tag=395):
     identity: SharedIdentity
 
 
+class GetRegistration(Record, frozen=True, tag=396):
+    """Get the details with which a patient was admitted. For the own gateways. Reply: RegistrationReply.
+
+    Release 0.4.0 refuses it.
+    """
+
+    pid: Bytes16
+
+
+class RegistrationReply(Record, frozen=True, tag=396):
+    """A patient's numbers, name and birth date."""
+
+    patient: bytes
+    """A Patient resource in JSON, without an id. Empty if her chart may have a Patient record, or nothing is known."""
+
+
 class KeepEmergencyNote(Record, frozen=True, tag=256):
     """Store the calling patient's emergency note in place of her earlier one. Reply: Done, once it is durable."""
 
@@ -121,6 +137,6 @@ class EmergencyNote(Record, frozen=True, tag=257):
 
 
 DiscoveryRequest: TypeAlias = (
-    FindChart | ConfirmChart | GetBirthDate | GetIdentity | KeepEmergencyNote | ReadEmergencyNote
+    FindChart | ConfirmChart | GetBirthDate | GetIdentity | GetRegistration | KeepEmergencyNote | ReadEmergencyNote
 )
-DiscoveryReply: TypeAlias = ChartFound | BirthDate | IdentityReply | EmergencyNote
+DiscoveryReply: TypeAlias = ChartFound | BirthDate | IdentityReply | RegistrationReply | EmergencyNote

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from p2pledger.custodian.backup import restore_comparison
+from p2pledger.custodian.reads import lost_records
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.consent.contracts import ConsentRevoke
@@ -18,7 +19,7 @@ from tests.unit.gateway.vaults import finding, vault_place
 
 pytestmark = pytest.mark.slow
 ALLERGY = {"resourceType": "AllergyIntolerance", "id": "heparin", "patient": {"reference": "Patient/ann"}}
-WARNING = "Berg has lost records"
+WARNING, DOUBT = "Berg has lost records", "Berg has yet to check"
 
 
 async def search(place, kind):
@@ -29,14 +30,21 @@ async def search(place, kind):
     return {one["id"] for one in resources if one["resourceType"] == kind}, WARNING in answer.text
 
 
+async def doubts(place):
+    answer = await place.ask("GET", "AllergyIntolerance?patient=ann")
+    assert answer.status_code == 200, answer.text
+    return DOUBT in answer.text
+
+
 async def start_watcher(place, tables, monkeypatch):
     """Run the vault service's first comparison, on the state of the test's chain."""
     ward = place.hospital.ward
     monkeypatch.setattr(restore_comparison, "home_state", lambda _: nullcontext(ward.chain.state))
     monkeypatch.setattr(restore_comparison, "compare", lambda *_: trio.lowlevel.checkpoint())
+    monkeypatch.setattr(lost_records, "_ROWS_AT_ONCE", 1)
     home = SimpleNamespace(state=place.hospital.folder, card=CUSTODIAN)
     watcher = restore_comparison.RestoreWatcher(
-        lambda: place.hospital.ledger, home, tables, LostRecords(tables, ward.vault)
+        lambda: place.hospital.ledger, home, tables, place.hospital.dispatcher.lost
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watcher.run)
@@ -74,9 +82,28 @@ async def test_a_wholly_lost_chart_warns_only_while_it_is_open_to_the_reader(tmp
         ward, sessions = place.hospital.ward, place.writing.records.sessions
         await place.take(ALLERGY)
         ward.vault.store.delete(*ward.vault.batches())
+        assert await doubts(place)
         await start_watcher(place, Tables(tmp_path / "office.db", CUSTODIAN), monkeypatch)
-        monkeypatch.setattr(sessions, "with_losses", asked := Mock(wraps=sessions.with_losses))
+        monkeypatch.setattr(sessions, "stamps", asked := Mock(wraps=sessions.stamps))
         assert await search(place, "AllergyIntolerance") == (set(), True)
         ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn"))
         assert (await place.ask("GET", "AllergyIntolerance?patient=ann")).status_code == 403
-        assert sessions.with_losses(*asked.call_args.args) == set(), "another vault's answer must not name this one"
+        assert sessions.stamps(*asked.call_args.args) == {}, "another vault's answer must not name this one"
+
+
+async def test_an_empty_or_restored_chart_warns_until_the_vault_has_been_compared(tmp_path, monkeypatch):
+    async with vault_place(tmp_path, sample=False) as place:
+        lost = place.hospital.dispatcher.lost
+        assert not await doubts(place)
+        without_node = restore_comparison.RestoreWatcher(
+            None, SimpleNamespace(state=tmp_path / "no"), lost.tables, lost
+        )
+        assert await doubts(place)
+        await place.take(finding("weight"))
+        assert not await doubts(place), "an ordinary restart must not put a warning on every chart"
+        lost.tables.put(lost_records.RESTORES, restore_comparison.Restore(1, 1, 2, 2).row())
+        without_node._compare_vault()
+        assert await doubts(place)
+        await start_watcher(place, lost.tables, monkeypatch)
+        without_node._compare_vault()
+        assert not await doubts(place)

@@ -1,12 +1,17 @@
 """A vault's patient who has no records yet has an empty chart, and not a closed one."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from p2pledger.custodian.patients.details import Demographics, DetailRows
 from p2pledger.custodian.patients.index import PeopleTable, Person
+from p2pledger.custodian.service import dispatch
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.enrolment.merges import PatientMerge
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.audit.disclosures import AccessStatement
+from tests.support.client.readers import CUSTODIAN
 from tests.support.health.world import BERG, PATIENT, PID
 from tests.support.ledger.ledger import id16, key
 from tests.unit.gateway.disclosure.test_vault_break_glass import BTG, HIV
@@ -70,3 +75,47 @@ async def test_a_used_up_consent_does_not_make_a_chart_look_empty(tmp_path):
         assert await shown(place) == ([], [])
         await place.take(finding("weight"))
         assert await statuses(place, SEARCH) == [403]
+
+
+def admit(place):
+    with place.hospital.dispatcher.staff.tables.transaction() as rows:
+        DetailRows(rows).update(PID, Demographics("Neu, Ann Marie", "1980-02-03"))
+
+
+async def test_an_admission_stands_in_for_a_patient_record_but_not_for_a_hidden_one(tmp_path, monkeypatch):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        admit(place)
+        assert (await place.ask("GET", "Patient/ann")).json() == {
+            "resourceType": "Patient",
+            "id": "ann",
+            "identifier": [{"system": SYSTEM, "value": "ann"}],
+            "name": [{"family": "Neu", "given": ["Ann", "Marie"]}],
+            "birthDate": "1980-02-03",
+        }
+        await place.take(finding("weight"))
+        for query in ("identifier=ann", f"identifier={SYSTEM}|ann", "_id=ann&birthdate=1980"):
+            assert await shown(place, f"Patient?{query}") == (["ann"], [])
+        assert await shown(place, "Patient?_id=ann&birthdate=1981") == ([], [])
+        assert "Marie" in (await place.ask("GET", f"{SEARCH}&_include=Observation:patient")).text
+        with monkeypatch.context() as older:
+            older.setattr(dispatch, "registered_patient", Mock(side_effect=Rejected(Code.E_FORMAT, "release 0.4.0")))
+            assert await statuses(place, "Patient/ann", "Patient?identifier=ann") == [404, 200]
+        restricted = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
+        await place.take({"resourceType": "Patient", "id": "ann", "meta": {"security": [restricted]}})
+        assert await statuses(place, "Patient/ann", "Patient/nobody") == [404, 404]
+
+
+async def test_an_admissions_details_need_a_consent_for_them_or_the_glass(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        chain = place.hospital.ward.chain
+        place.hospital.staff("dr-weber,physician,,er")
+        place.claims = {"amr": ["otp"], "auth_time": chain.now_ms // 1000}
+        admit(place)
+        assert await statuses(place, "Patient/ann") == [200]
+        assert chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+        assert await statuses(place, "Patient/ann", "Patient?identifier=ann") == [404, 403]
+        allergies = (CUSTODIAN.handle(PID, "compartment", "allergy"),)
+        assert chain.grant(consent_id=id16("allergies"), compartments=allergies, actor_commits=()) == Code.OK
+        assert await statuses(place, "AllergyIntolerance?patient=ann", "Patient/ann") == [200, 404]
+        assert await shown(place, "Patient?identifier=ann", **BTG) == (["ann"], [])
+        assert len(await place.custodian.slips(PID)) == 1
