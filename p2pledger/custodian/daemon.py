@@ -279,7 +279,7 @@ class VaultProcess:
         self.replicas = replicas = replicas_of(home, vault)
         self.reload_members()
         self._tables = tables = open_tables(home, custodian_of(home))
-        self._backlog = ReplicaBacklog(tables, vault, replicas)
+        self._backlog = ReplicaBacklog(tables, vault, replicas, lambda: node.ledger)
         replicas.defer = None if home.config.vault.copies else self._backlog.add
         self._erasures = ErasureRepeater(node, vault, replicas, tables)
         self._eraser = Eraser(node, vault, replicas, partial(copies_of, home))

@@ -16,7 +16,7 @@ from p2pledger.custodian.checks.identities import check_people
 from p2pledger.custodian.checks.key_release import check_release
 from p2pledger.custodian.checks.key_shares import check_shares
 from p2pledger.custodian.checks.labels import check_labels
-from p2pledger.custodian.checks.records import check_records
+from p2pledger.custodian.checks.records import check_records, check_replication
 from p2pledger.custodian.checks.staff import check_staff_changes, check_staff_list
 from p2pledger.custodian.checks.state_copies import check_state_copies
 from p2pledger.custodian.checks.vitals import check_vitals
@@ -42,6 +42,7 @@ CHECKS: tuple[MemberCheck, ...] = (
     check_vitals,
     check_erasures,
     check_records,
+    check_replication,
     check_labels,
     check_restore,
     check_people,

@@ -17,6 +17,8 @@ from p2pledger.custodian.checks import readers as reader_checks
 from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.daemon import committed_roots, own_store, replicas_of
 from p2pledger.custodian.erasure.rechecks import returned_parts
+from p2pledger.custodian.service.database import custodian_of, office_location, open_tables
+from p2pledger.custodian.writes.replica_backlog import count_uncopied
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.home.home import Home, load_seed
@@ -61,6 +63,24 @@ async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) ->
         if roots and ledger is not None:
             await _check_readers(health, home, ledger)
             await _check_erasures(health, home, ledger)
+    return health
+
+
+async def check_replication(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Fail if records were filed while no replica answered, and still have only one copy."""
+
+    def count() -> int:
+        return count_uncopied(open_tables(home, custodian_of(home))) if office_location(home).exists() else 0
+
+    health = Checkup(home.card.name)
+    if home.organisation_keys is None or not home.config.vault.replicas:
+        return health
+    if uncopied := await trio.to_thread.run_sync(count, abandon_on_cancel=True):
+        health.fail(
+            f"its vault has the only copy of {counted(uncopied, 'record batch', 'record batches')}",
+            "run 'p2pledger member backup'. The vault service sends the copies when a replica answers; if one does, "
+            "look for the job 'replication' in the service's log",
+        )
     return health
 
 

@@ -114,8 +114,8 @@ class Replicas:
         self.own = own
         self.holders = tuple(holders)
         self._key, self._chain, self._copies, self._is_manifest = key, chain, copies, is_manifest
-        self.defer: Callable[[Sequence[bytes]], None] | None = None
-        """If set, a blocking function that durably notes the batches which a holder must be sent later."""
+        self.defer: Callable[[Sequence[bytes], Sequence[NodeId]], None] | None = None
+        """If set, a blocking function that durably notes batches to send later, and the holders that have them."""
         self._skip_until_s = dict[NodeId, float]()
 
     async def keep_new(self, names: Sequence[bytes]) -> None:
@@ -126,17 +126,17 @@ class Replicas:
         if self.defer is None:
             await self.keep(names)
             return
-        missed = list[VaultAddress]()
+        confirmed = list[NodeId]()
 
         async def at(holder: VaultAddress) -> None:
-            if not await self._send_promptly(holder, names):
-                missed.append(holder)
+            if await self._send_promptly(holder, names):
+                confirmed.append(holder.node)
 
         await self._for_each_holder(at)
-        if missed:
+        if len(confirmed) < len(self.holders):
             for name in names:  # Ours may be the only copy, and its damage may be why the sending failed.
                 await self._own_bytes(name)
-            await trio.to_thread.run_sync(self.defer, [name for name in names if not is_content(name)])
+            await trio.to_thread.run_sync(self.defer, [name for name in names if not is_content(name)], confirmed)
 
     async def keep(self, names: Sequence[bytes], advice: str = _TRY_AGAIN) -> ReplicationResult:
         """Copy these objects from our own store to every holder that is reachable.
@@ -192,9 +192,7 @@ class Replicas:
 
         async def at(holder: VaultAddress) -> None:
             try:
-                async with self._open(holder) as connection:
-                    for name in names:
-                        await connection.ask(DeleteObject(name), Done)
+                await self.delete_at(holder, names)
             except _FAULTS as error:
                 failures.append(_reason(holder, error))
 
@@ -294,6 +292,12 @@ class Replicas:
                         await self._send(connection, name)
                         sent += 1
         return sent
+
+    async def delete_at(self, holder: VaultAddress, names: Sequence[bytes]) -> None:
+        """Delete these objects at one holder."""
+        async with self._open(holder) as connection:
+            for name in names:
+                await connection.ask(DeleteObject(name), Done)
 
     async def _send_promptly(self, holder: VaultAddress, names: Sequence[bytes]) -> bool:
         """Send objects to a holder unless it stalls, and return whether it has confirmed them all."""

@@ -6,16 +6,20 @@ from dataclasses import replace
 
 import pytest
 import trio
+from msgspec import structs
 
 from p2pledger.custodian.backup.vault import Backups
 from p2pledger.custodian.checks import readers as reader_checks
 from p2pledger.custodian.checks.labels import check_labels
-from p2pledger.custodian.checks.records import check_records
-from p2pledger.custodian.daemon import own_store
+from p2pledger.custodian.checks.records import check_records, check_replication
+from p2pledger.custodian.daemon import own_store, own_vault
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.service.database import custodian_of, open_tables
+from p2pledger.custodian.writes.replica_backlog import ReplicaBacklog
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
 from tests.support.client.town import run
+from tests.support.custodian.vault_stage import Holder, replicas
 from tests.unit.custodian.backup.test_member_backup import member_with_chart
 
 pytestmark = pytest.mark.slow
@@ -98,3 +102,13 @@ async def test_so_is_a_built_in_table_that_an_upgrade_has_changed(home, tmp_path
     policy = LabellingPolicy.of_folder(folder)
     monkeypatch.setattr(LabellingPolicy, "of_folder", lambda _: replace(policy, tables=policy.tables[:1]))
     assert any("record relabel --renew" in one.remedy for one in (await check_labels(home, None, 0)).findings)
+
+
+async def test_records_with_a_single_copy_are_a_failure(home, tmp_path):
+    settings = structs.replace(home.config.vault, replicas={"Tal": "", "See": ""})
+    home = replace(home, config=structs.replace(home.config, vault=settings))
+    vault, tal, see = own_vault(home, custodian_of(home)), Holder("Tal", tmp_path), Holder("See", tmp_path)
+    backlog = ReplicaBacklog(open_tables(home, custodian_of(home)), vault, replicas(vault.store, tal, see), None)
+    for holders, expected in (([], ["its vault has the only copy of 1 record batch"]), ([tal.member.node], [])):
+        backlog.add([*vault.batches()], holders)
+        assert reasons((await check_replication(home, None, 0)).findings) == expected
