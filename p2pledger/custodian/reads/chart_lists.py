@@ -15,6 +15,7 @@ from p2pledger.custodian.reads.access_preview import NOT_AFTER_MS, AccessPreview
 from p2pledger.custodian.reads.chart_pages import classes_in, page_of
 from p2pledger.custodian.reads.chart_priorities import PRIORITY_CLASSES, ChartPriorities, of_rare_types, origins_of
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.custodian.reads.coverage import CoverageQuery
 from p2pledger.custodian.reads.list_progress import ListProgress
 from p2pledger.custodian.reads.lost_records import LostBatch, LostRecords
 from p2pledger.custodian.reads.reader_judge import ReaderJudge
@@ -44,6 +45,7 @@ from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.records.wire.custodian_wire import (
     DOUBT_MARK,
     LOSS_MARK,
+    OPEN_MARK,
     AllowedPart,
     AllowedRecord,
     AllowedReply,
@@ -149,8 +151,7 @@ class ChartLists:
             reply = structs.replace(reply, merged=tuple(merged))
         if allowed.parts:
             return reply
-        if not terms.startswith(LOSS_MARK) and await self._may_lack_all(held.pid):
-            reply = structs.replace(reply, stamp=(DOUBT_MARK + terms[-len(DOUBT_MARK) :]))
+        reply = structs.replace(reply, stamp=await self._empty_stamp(judge, request.question, terms))
         refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
         card = await self._refusing_card(judge, request.question)
         return structs.replace(reply, refusing_card=card, is_restricted_here=judge.is_restricted_here(refusal))
@@ -245,6 +246,24 @@ class ChartLists:
         if self._lost is None or not self._lost.is_due:
             return b""
         return DOUBT_MARK if await trio.to_thread.run_sync(self._lost.is_restore_uncompared) else b""
+
+    async def _empty_stamp(self, judge: ReaderJudge, request: ListAllowed, terms: bytes) -> bytes:
+        """Return the stamp of an empty list. Another member's gateway needs it to tell a loss from a refusal."""
+        if not terms.startswith(LOSS_MARK) and await self._may_lack_all(request.pid):
+            terms = DOUBT_MARK + terms[-len(DOUBT_MARK) :]
+        if self._custodian is None or not terms.startswith((LOSS_MARK, DOUBT_MARK)):
+            return terms
+        who = judge.who
+        query = CoverageQuery(
+            judge.ledger,
+            self._custodian,
+            self._cards,
+            who.account,
+            request.organisation,
+            request.purpose,
+            who.colleague,
+        )
+        return terms + OPEN_MARK if {*(await query.of(request.pid)).values()} - {"none"} else terms
 
     async def _may_lack_all(self, pid: bytes) -> bool:
         return self._lost is not None and await trio.to_thread.run_sync(self._lost.may_lack_all, pid)

@@ -19,8 +19,8 @@ from p2pledger.gateway.search.paging import WHOLE, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.patience import Patience
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
-from p2pledger.gateway.sources.remote import DOUBTFUL, NoSharedIdentifier
-from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.remote import DOUBTFUL
+from p2pledger.gateway.sources.source import RecordSource, RefusalWithWarning
 from p2pledger.gateway.sources.table_links import UNCOMPARED, TableLinks
 from p2pledger.gateway.time_budgets import waiting_for
 from p2pledger.health.fhir.search.ranking import Rank
@@ -51,8 +51,8 @@ class SourceAnswer:
     ranks: dict[str, Rank] = field(default_factory=dict)
     """The rank of each result, by its key in the merged order."""
     fault: Fault | None = None
-    lacks_identifier: bool = False
-    """Whether the source has refused, and we have no identifier by which it could have found the patient."""
+    refusal_warning: str = ""
+    """Why records may be missing, if the refusal does not show that the chart is closed."""
 
     @property
     def has_failed(self) -> bool:
@@ -63,8 +63,8 @@ class SourceAnswer:
     def warnings(self) -> list[str]:
         """The warnings that the reader must be given about this source."""
         title = self.source.title
-        if self.lacks_identifier:
-            return [f"Records of {title} may be missing: this patient has no shared identifier to look them up by."]
+        if self.refusal_warning:
+            return [f"Records of {title} may be missing: {self.refusal_warning}."]
         if self.fault is not None:
             return [f"Records of {title} may be missing: {_reason(self.fault)}."] if self.has_failed else []
         texts = [] if self.page is None else [*self.page.warnings]
@@ -123,8 +123,8 @@ class ChartSource:
                 is_settled = self.links is None or await self.links.ask_source(search.query, search.patient)
                 shown = await self.records.search(search.query, types, search.patient, parameters, part)
             doubts = [] if is_settled else await self._compare_record(search)
-        except NoSharedIdentifier as error:
-            return SourceAnswer(self, fault=error.fault, lacks_identifier=True)
+        except RefusalWithWarning as error:
+            return SourceAnswer(self, fault=error.fault, refusal_warning=error.warning)
         except trio.TooSlowError:
             return self._failed(TOO_SLOW)
         except (RequestError, P2PLedgerError, ExceptionGroup) as error:

@@ -45,6 +45,7 @@ from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.sources.locator import Location, Locator
+from p2pledger.gateway.sources.source import RefusalWithWarning
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.health.fhir.inheritance import sources
@@ -88,10 +89,7 @@ _OLD_RELEASE_MS = 60_000
 T = TypeVar("T")
 _SEARCHED = Grant(Basis.OTHER_CUSTODIAN)
 """The grant for a chart that the other member has searched, even if it has found nothing."""
-
-
-class NoSharedIdentifier(RequestError):
-    """A refusal for a patient who has no identifier by which the other member could find her."""
+_NO_IDENTIFIER = "this patient has no shared identifier to look them up by"
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,8 +273,8 @@ class RemoteGatewayReader:
         exchange = self._exchange(requester)
         try:
             pid = await self._pid(query, exchange, patient)
-        except NoSharedIdentifier as error:
-            raise NoSharedIdentifier(refusal(query, member).fault) from error
+        except RefusalWithWarning as error:
+            raise RefusalWithWarning(refusal(query, member).fault, error.warning) from error
         shown = None
         # Whether the gateway is reported as silent must not depend on whether the patient is known there.
         if pid is not None or not self.remote.identifiers:
@@ -288,7 +286,7 @@ class RemoteGatewayReader:
             was_found = self._found.pop(_visit(requester, patient), None)
             # A closed chart that our table links must look like one that it does not link.
             if pid and not was_found and self.remote.identifiers and not (await self._identity(patient))[0]:
-                raise NoSharedIdentifier(refusal(query, member).fault)
+                raise RefusalWithWarning(refusal(query, member).fault, _NO_IDENTIFIER)
             raise refusal(query, member)
         locations = {
             f"{kind or ''}/{name}": Location(patient, name_of(item))
@@ -335,7 +333,7 @@ class RemoteGatewayReader:
         except OldRelease as error:
             raise RequestError(_NO_DISCOVERY) from error
         if not identifiers:  # Only now, so that an unknown patient takes as long as one whose charts are closed.
-            raise NoSharedIdentifier(NOT_FOUND)
+            raise RefusalWithWarning(NOT_FOUND, _NO_IDENTIFIER)
         if found.is_doubtful:
             raise RequestError(DOUBTFUL)
         if found.pid is not None:

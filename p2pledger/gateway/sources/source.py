@@ -7,8 +7,17 @@ from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.search.paging import Parameters, Slice
+from p2pledger.service.http.errors import Fault, RequestError
 
 MERGED_NOT_COVERED = "This patient is merged with another Patient, whose records this token does not cover."
+
+
+class RefusalWithWarning(RequestError):
+    """A source has no records to show, for a reason that a merged chart must mention."""
+
+    def __init__(self, fault: Fault, warning: str) -> None:
+        super().__init__(fault)
+        self.warning = warning
 
 
 class RecordSource(Protocol):

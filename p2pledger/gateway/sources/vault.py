@@ -42,7 +42,7 @@ from p2pledger.gateway.sources.same_ids import (
     require_one_file,
     several_records,
 )
-from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
+from p2pledger.gateway.sources.source import MERGED_NOT_COVERED, RefusalWithWarning
 from p2pledger.gateway.sources.table_links import TableLinks
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for, is_file_named
 from p2pledger.gateway.sources.vault_ids import (
@@ -478,20 +478,21 @@ class VaultReader:
         if not readable and _SOMEBODY_ELSE in missing.values():
             raise RequestError(DOUBTFUL)
         empty = await self._empty_charts(query, requester, patient, missing)
+        listed = [vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED)]
+        losses = self._losses(requester, patient, listed) if query.is_about(patient) else []
         if not readable and not empty:
             # An empty list names merged identities only if the merge is why it is empty.
             is_closed = query.is_about(patient) and any(
                 self.sessions.merged(requester, vault.custodian, pid) for vault, pid in await self._charts(patient)
             )
-            raise (refusal_by_merge if is_closed else refusal)(query, await self.directory.member(query.caller))
+            error = (refusal_by_merge if is_closed else refusal)(query, await self.directory.member(query.caller))
+            if losses:  # No access has been allowed, so there is no page to put the warning on.
+                raise RefusalWithWarning(error.fault, " ".join(losses).removesuffix("."))
+            raise error
         warnings = [f"{name} {why}." for name, why in sorted(missing.items())]
-        listed = [vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED)]
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
         warnings += [f"Records of {name} {_FROM_A_COPY}." for name in copied]
-        stamps = self.sessions.stamps(requester, patient)
-        for vault in listed:
-            stamp = stamps.get(vault.custodian.organisation, b"")
-            warnings += [f"{vault.name} {text}." for mark, text in _LOSSES.items() if stamp.startswith(mark)]
+        warnings += losses
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
         if any(one.is_partial for one in readable):
@@ -500,6 +501,16 @@ class VaultReader:
             warnings.append(MERGED_NOT_COVERED)
         grant = self._grant(requester, readable[0]) if readable else next(iter(empty.values()))
         return readable, grant, [*warnings, *await self._doubts(requester, readable, empty, resource_types)]
+
+    def _losses(self, requester: Requester, patient: str, listed: Sequence[VaultCustodian]) -> list[str]:
+        """Return a warning for each of these vaults that may have lost records of a chart which is open."""
+        stamps = self.sessions.stamps(requester, patient)
+        return [
+            f"{vault.name} {text}."
+            for vault in listed
+            for mark, text in _LOSSES.items()
+            if stamps.get(vault.custodian.organisation, b"").startswith(mark)
+        ]
 
     async def _empty_charts(
         self, query: RecordQuery, requester: Requester, patient: str, missing: Collection[str]

@@ -43,7 +43,7 @@ from p2pledger.records.request_scope import needed
 from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.records.wire.custodian_wire import AllowedRecord, DoubtsReply
+from p2pledger.records.wire.custodian_wire import OPEN_MARK, AllowedRecord, DoubtsReply
 from p2pledger.records.wire.search_wire import FetchWithKeys
 from p2pledger.service.http.errors import RequestError
 
@@ -309,8 +309,10 @@ class VaultSessions:
     def stamps(self, requester: Requester, patient: str) -> dict[bytes, bytes]:
         """Return the stamps of a patient's last lists, by custodian. They tell whether records are lost."""
         # A warning about a closed chart would reveal that its custodian knows the patient.
-        opened = (one for one in self._of_reader(requester) if one.patient == patient and (one.records or one.empty))
-        return {one.custodian.organisation: one.stamp for one in opened}
+        opened = (
+            one for one in self._of_reader(requester) if one.records or one.empty or one.stamp.endswith(OPEN_MARK)
+        )
+        return {one.custodian.organisation: one.stamp for one in opened if one.patient == patient}
 
     def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
         """Return the patients whose charts have listed a record for this reader. This only says where to look."""

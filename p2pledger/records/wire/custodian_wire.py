@@ -696,6 +696,8 @@ LOSS_MARK = b"has lost"
 """How a stamp begins if the vault has lost records of the chart. Released gateways would refuse a further field."""
 DOUBT_MARK = b"may lack"
 """How a stamp begins if the vault cannot tell that yet."""
+OPEN_MARK = b"but open"
+"""How a stamp with either mark ends if the list is empty, although the reader could see some ordinary records."""
 
 
 class ChangedReply(Record, frozen=True, tag=201):
