@@ -123,6 +123,8 @@ handle.
 """
 _REVISION = re.compile(rf"(?P<kind>{'|'.join(_REVISIONS)})/(?P<index>\d+)/(?P<earlier>\d+)")
 """Cannot match a real author's name, which always has exactly one slash."""
+_SKIPPED = re.compile(r"Skips/(?P<index>\d+)/\d+/(?P<lost>\d+)")
+"""So is each lost version that the chain has between a record and its earlier version: `Skips/INDEX/STEP/LOST`."""
 _SOURCE = re.compile(r"From/(?P<first>\d+)-(?P<last>\d+)/(?P<source>.+)", re.DOTALL)
 """Sources are also stored as author names, each giving the source server of a range of indices."""
 _LINK = re.compile(r"Refers/(?P<index>\d+)/(?P<address>urn:[^/]+)/(?P<target>.+)", re.DOTALL)
@@ -196,6 +198,11 @@ class HandleName(Record, frozen=True):
     kind: HandleKind
     name: str
     """The readable name: `class` or `class/label+label` for a compartment, `Encounter/ID` for an encounter."""
+
+
+def skip_names(index: int, lost: Sequence[RecordRef]) -> list[HandleName]:
+    """Return the names by which a manifest notes the lost versions before the record at `index`, oldest first."""
+    return [HandleName(one.batch_id, "author", f"Skips/{index}/{step}/{one.index}") for step, one in enumerate(lost)]
 
 
 class Manifest(Record, frozen=True):
@@ -294,6 +301,8 @@ class Manifest(Record, frozen=True):
         }
         revisions = ((index, ref) for index, ref in self.revisions.items() if index not in indices)
         said |= {("author", revision_name(index, ref, self.change)) for index, ref in revisions}
+        skips = (skip_names(index, lost) for index, lost in self.skipped.items() if index not in indices)
+        said |= {("author", one.name) for names in skips for one in names}
         said |= {("author", name) for places, _, name in self._sources() if any(one.index in places for one in kept)}
         links = ((index, link) for index, own in self.links.items() if index not in indices for link in own.items())
         said |= {("author", link_name(index, *link)) for index, link in links}
@@ -329,6 +338,21 @@ class Manifest(Record, frozen=True):
         """The previous version of each record that is a new version, by index."""
         named = ((one.handle, _REVISION.fullmatch(one.name)) for one in self.handles)
         return {int(name["index"]): RecordRef(batch, int(name["earlier"])) for batch, name in named if name is not None}
+
+    @property
+    def skipped(self) -> Mapping[int, Sequence[RecordRef]]:
+        """By index, the versions after the one in `revisions` that the vault had lost, oldest first."""
+        found: dict[int, list[RecordRef]] = {}
+        for one in self.handles:
+            if (name := _SKIPPED.fullmatch(one.name)) is not None:
+                found.setdefault(int(name["index"]), []).append(RecordRef(one.handle, int(name["lost"])))
+        return found
+
+    @property
+    def superseded(self) -> list[RecordRef]:
+        """All versions that this batch replaces. A repair can bring back those that were lost."""
+        earlier = [*self.revisions.values()]
+        return [*earlier, *(ref for lost in self.skipped.values() for ref in lost)] if earlier else []
 
     @property
     def change(self) -> Change:

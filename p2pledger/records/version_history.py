@@ -1,6 +1,7 @@
 """Work out from a chart's manifests which records are versions of one another."""
 
 from collections.abc import Collection, Iterable
+from itertools import pairwise
 
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.manifest import Manifest, ManifestEntry
@@ -14,12 +15,22 @@ class Lineage:
         self._later: dict[tuple[bytes, int], RecordRef] = {}
         self.originals: dict[RecordRef, RecordRef] = {}
         """For each reduced copy of a stay, the version that it was made from."""
+        batches, gaps = set[bytes](), list[tuple[RecordRef, ...]]()
         for manifest in chart:
+            batches.add(manifest.batch_id)
             visits = (entry for entry in manifest.entries if entry.resource_type == "Encounter")
             self.originals |= {manifest.ref(one.index): ref for one in visits if (ref := one.original)}
-            for index, earlier in manifest.revisions.items():
-                self._earlier[manifest.batch_id, index] = earlier
-                self._later[earlier.batch_id, earlier.index] = manifest.ref(index)
+            for index, earlier in (revisions := manifest.revisions).items():
+                self._link(earlier, manifest.ref(index))
+            if revisions:
+                gaps += ((revisions[index], *lost, manifest.ref(index)) for index, lost in manifest.skipped.items())
+        for first, *later in gaps:  # A lost version that has come back takes its place in the history again.
+            for pair in pairwise([first, *(one for one in later if one.batch_id in batches)]):
+                self._link(*pair)
+
+    def _link(self, earlier: RecordRef, later: RecordRef) -> None:
+        self._earlier[later.batch_id, later.index] = earlier
+        self._later[earlier.batch_id, earlier.index] = later
 
     def later(self, ref: RecordRef) -> RecordRef | None:
         """Return a record's next version, or None if it is the latest."""
@@ -66,6 +77,6 @@ def last_versions(chart: Iterable[Manifest]) -> list[tuple[Manifest, ManifestEnt
     """Return the latest version of each record in a chart, with its manifest. Reduced copies are left out."""
     found, gone = dict[tuple[bytes, int], tuple[Manifest, ManifestEntry]](), set[tuple[bytes, int]]()
     for manifest in chart:
-        gone |= {(ref.batch_id, ref.index) for ref in manifest.revisions.values()}
+        gone |= {(ref.batch_id, ref.index) for ref in manifest.superseded}
         found |= {(manifest.batch_id, entry.index): (manifest, entry) for entry in manifest.entries}
     return [one for place, one in found.items() if place not in gone and one[1].original is None]

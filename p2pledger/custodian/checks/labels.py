@@ -86,5 +86,5 @@ def _lacks_label(home: Home, policy: LabellingPolicy, sample: Sequence[tuple[Sto
     if not outdated:
         return False
     vault = own_vault(home, custodian_of(home))
-    replaced = (str(ref) for pid in outdated for one in vault.chart(pid) for ref in one.revisions.values())
+    replaced = (str(ref) for pid in outdated for one in vault.chart(pid) for ref in one.superseded)
     return bool(set[str]().union(*outdated.values()).difference(replaced, vault.withheld()))

@@ -153,7 +153,7 @@ class ChartLabeller:
                 relabelled.add(manifest.batch_id)
                 copied.update(manifest.revisions.values())
             else:
-                revised.update(manifest.revisions.values())
+                revised.update(manifest.superseded)
         latest = [one for ref, one in found.items() if ref not in revised and ref not in copied]
         former = [one for ref, one in found.items() if ref in revised and _is_sensitive(one[1])]
         by_diagnosis = [_lacking_in(copies.get(one.ref(entry.index), ()), entry) for one, entry in latest]

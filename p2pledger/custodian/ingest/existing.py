@@ -66,7 +66,7 @@ def _of_sensitive(
     """Return a function that applies `tell` to the latest version of each sensitive record of a patient."""
 
     def read(manifest: Manifest) -> Iterator[tuple[RecordRef, EarlierRecord | None]]:
-        yield from ((superseded, None) for superseded in manifest.revisions.values())
+        yield from ((superseded, None) for superseded in manifest.superseded)
         for entry in manifest.entries:
             if entry.labels != ("N",):
                 yield from ((manifest.ref(entry.index), known) for known in tell(manifest, entry))

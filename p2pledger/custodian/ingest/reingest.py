@@ -124,7 +124,7 @@ class ChartComparison:
     def _enter(self, manifest: Manifest) -> None:
         number = len(self._batches)
         self._batches.append(manifest.batch_id)
-        self._superseded |= {(ref.batch_id, ref.index) for ref in manifest.revisions.values()}
+        self._superseded |= {(ref.batch_id, ref.index) for ref in manifest.superseded}
         for entry in manifest.entries:
             if entry.resource_id is None:
                 continue
@@ -301,6 +301,7 @@ def supersede_operations(manifest: Manifest, vault: Vault) -> Iterator[RecordSup
     """Yield the operations that tell the chain which records of a batch are new versions, if any are."""
     leaves = {leaf.index: leaf for leaf in manifest.leaves()}
     revisions = sorted(manifest.revisions.items())
+    latest = dict(revisions) | {new: lost[-1] for new, lost in manifest.skipped.items()}
     before = {batch_id: _labels(vault.manifest(batch_id)) for batch_id in {ref.batch_id for _, ref in revisions}}
     for start in range(0, len(revisions), limits.REVISIONS_MAX):
         some = revisions[start : start + limits.REVISIONS_MAX]
@@ -308,7 +309,7 @@ def supersede_operations(manifest: Manifest, vault: Vault) -> Iterator[RecordSup
         yield RecordSupersede(
             manifest.batch_id,
             manifest.change,
-            tuple(Revision(old.batch_id, old.index, new) for new, old in some),
+            tuple(Revision(latest[new].batch_id, latest[new].index, new) for new, _ in some),
             tuple(sorted(lost)),
         )
 

@@ -59,7 +59,7 @@ def earlier_with_one_time_secrets(vault: Vault, pid: bytes, but_table: int | Non
     These versions are never re-encrypted. `but_table` is as in `with_one_time_secrets`.
     """
     chart = list(vault.chart(pid))
-    revised = {(ref.batch_id, ref.index) for one in chart if one.change == "revised" for ref in one.revisions.values()}
+    revised = {(ref.batch_id, ref.index) for one in chart if one.change == "revised" for ref in one.superseded}
     earlier = [(one, entry) for one in chart for entry in one.entries if (one.batch_id, entry.index) in revised]
     return [manifest.ref(entry.index) for manifest, entry in _one_time(vault, earlier, but_table)]
 

@@ -65,6 +65,7 @@ from p2pledger.records.manifest import (
     revision_name,
     seal_manifest,
     seal_record,
+    skip_names,
     source_names,
 )
 from p2pledger.records.multi_month import excluded_from, marks
@@ -396,6 +397,8 @@ def prepare_part(
             handles.add("author", LABELLED_BUNDLE)
         if earlier is not None:
             handles.put(HandleName(earlier.batch_id, "author", revision_name(index, earlier, part.change)))
+        for skip in skip_names(index, part.skipped.get(place, ())):
+            handles.put(skip)
         sealed = Sealed.of(item.data, RecordRef(batch_id, index), origin, patient)
         objects |= sealed.objects
         entries.append(_entry(index, item, about, sealed, handles))

@@ -86,6 +86,8 @@ class ChartPart:
     """All incoming records, if this part has only some. A record inherits the labels of those that it refers to."""
     first: int = 0
     """The position of this part's first item in `chart`."""
+    skipped: Mapping[int, Sequence[RecordRef]] = field(default_factory=dict)
+    """By item position, the lost versions that follow the superseded record on the chain."""
 
 
 class _Kept(Record, frozen=True):

@@ -7,6 +7,7 @@ earlier work and gets the same reply. Stored records that inherit from the new o
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, field, replace
+from functools import cache, partial
 
 import structlog
 import trio
@@ -40,8 +41,9 @@ from p2pledger.health import state_keys
 from p2pledger.health.fhir.file_contents import part_ids, without_content
 from p2pledger.health.fhir.meta import with_meta
 from p2pledger.health.fhir.spans import ExtractedResource
-from p2pledger.health.records.batches import RecordedBatch
+from p2pledger.health.records.batches import RecordBatch, RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.versions import decode_version
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.crypto import sha256
@@ -122,23 +124,47 @@ class RecordIntake:
             if not context.tells_reasons:
                 raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
             labeller = ChartLabeller(self.vault, context.judges, self._facts)
-            versions = NextVersions(pid, context, labeller, self.wholes or ChartWholes(self.vault, can_decrypt=True))
+            wholes = self.wholes or ChartWholes(self.vault, can_decrypt=True)
+            lost_after = cache(partial(trio.from_thread.run, self._lost_after))
+            batch_terms = partial(trio.from_thread.run, self._batch_terms)
+            versions = NextVersions(pid, context, labeller, wholes, lost_after, batch_terms)
             ref, data = await trio.to_thread.run_sync(_next_version, versions, request)
             if data is None:  # An earlier attempt may have stored this version without committing it.
                 await self._commit(_PlannedBatches([ref.batch_id]))
             else:
-                ref = await self._store_revision(ReviseRecord(data, request.patient, ref), patient, context)
+                # Only a source has the record's present content. Anybody else has edited an outdated version.
+                lost = await trio.to_thread.run_sync(lost_after, ref) if isinstance(request, CorrectRecord) else []
+                ref = await self._store_revision(ReviseRecord(data, request.patient, ref), lost, patient, context)
             await self._renew_copies(context, patient)
             (taken,) = (one for one in await trio.to_thread.run_sync(self._records, [ref.batch_id]) if one.ref == ref)
             if isinstance(request, ReviseRecord):
                 ref = await trio.to_thread.run_sync(versions.readable, request.earlier, ref)
             return TakenReply((structs.replace(taken, ref=ref),))
 
-    async def _store_revision(self, request: ReviseRecord, patient: Patient, context: IngestContext) -> RecordRef:
+    async def _lost_after(self, ref: RecordRef) -> list[RecordRef]:
+        """Return a record's later versions on the chain, oldest first, if the vault has lost them all."""
+        lost = list[RecordRef]()
+        while data := await self.ledger().current(state_keys.version(ref.batch_id, ref.index)):
+            if (later := decode_version(data).later) is None:
+                break
+            if await trio.to_thread.run_sync(self.vault.has_batch, later.batch_id):
+                return []
+            lost.append(ref := later)
+        return lost
+
+    async def _batch_terms(self, batch_id: bytes) -> RecordBatch:
+        if (data := await self.ledger().current(state_keys.batch(batch_id))) is None:
+            raise Unavailable("our node is behind the chain, and lacks the batch of this record's latest version")
+        return decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX).terms
+
+    async def _store_revision(
+        self, request: ReviseRecord, lost: Sequence[RecordRef], patient: Patient, context: IngestContext
+    ) -> RecordRef:
         dated = with_meta(request.data, lastUpdated=instant(self.ledger().time.now_ms()))
         part = await trio.to_thread.run_sync(_one_record, dated, request.patient)
-        digest = sha256(request.data + str(request.earlier).encode())  # the same request gives the same batch
-        part = replace(part, digest=digest, taken=[(0, request.earlier)])
+        latest = lost[-1] if lost else request.earlier
+        digest = sha256(request.data + str(latest).encode())  # the same request gives the same batch
+        part = replace(part, digest=digest, taken=[(0, request.earlier)], skipped={0: lost})
         found = await trio.to_thread.run_sync(self._plan_revision, part, patient, context)
         await self._relabel_heirs(found, context)
         await trio.to_thread.run_sync(self._store, found)

@@ -1,5 +1,6 @@
 """Work out a vault record's next version, with the protection and the hidden parts that its writer knows nothing of."""
 
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,9 +19,12 @@ from p2pledger.health.fhir.kept_protection import (
     keep_visit,
 )
 from p2pledger.health.fhir.reduced_stays import restored
+from p2pledger.health.fhir.sensitivity import SENSITIVE
 from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.manifest import label_handle
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.records.wholes import Whole, restricts_by_origin
 from p2pledger.records.wire.custodian_wire import BAD_PATCH, PatchRecord
@@ -37,6 +41,10 @@ class NextVersions:
     context: IngestContext
     labeller: ChartLabeller
     wholes: ChartWholes
+    lost_after: Callable[[RecordRef], Sequence[RecordRef]]
+    """Returns the later versions of a record that the chain has and the vault has lost, oldest first."""
+    batch_terms: Callable[[bytes], RecordBatch]
+    """Returns what the chain says about a batch."""
 
     def revised(self, item: ExtractedResource, read: RecordRef) -> NextVersion:
         """Prepare the update of a writer who has read this version, which may be the reduced copy of a stay."""
@@ -61,6 +69,8 @@ class NextVersions:
         except ModuleNotFoundError as error:
             raise Rejected(Code.E_FORMAT, "to apply patches, the vault service needs the extra 'gateway'") from error
         held = self._latest(request.resource_type, request.resource_id, request.version)
+        if self.lost_after(held[0].ref(held[1].index)):
+            raise Rejected(Code.E_STATE, "the latest version is lost, so only a whole record can replace it")
         before = msgspec.json.encode(self._open(held))
         try:
             if (patch := RecordPatch.parse(request.patch)).reads_values:
@@ -93,12 +103,27 @@ class NextVersions:
         manifest, entry = held
         keep_labels(stored, new)
         keep_visit(stored, new)
+        earlier = manifest.ref(entry.index)
         if entry.labels != ("N",):
-            item = edited(new)
-            (labels,) = self.labeller.arrival(self.pid, [item], {manifest.ref(entry.index)}).judged.labels
-            lost = {*entry.labels} - {*labels}
-            keep_sensitivity(stored, new, lost if labels == ("N",) else lost - {"R"})
+            keep_sensitivity(stored, new, self._lacking(entry.labels, new, earlier))
+        if lost := self.lost_after(earlier):
+            terms = self.batch_terms(lost[-1].batch_id)
+            labels = self._labels_in(terms)
+            if terms.n == 1:  # The labels of a larger batch may be those of its other records.
+                keep_sensitivity(stored, new, self._lacking(labels, new, earlier))
+            if self._lacking(labels, new, earlier):
+                raise Rejected(Code.E_STATE, "the latest version is lost, and its protection is not known")
         return self._finished(held, stored, new)
+
+    def _lacking(self, wanted: Sequence[str], new: dict[str, Any], earlier: RecordRef) -> set[str]:
+        """Return the wanted labels that a new version would not get."""
+        (labels,) = self.labeller.arrival(self.pid, [edited(new)], {earlier}).judged.labels
+        lacking = {*wanted} - {*labels}
+        return lacking if labels == ("N",) else lacking - {"R"}
+
+    def _labels_in(self, terms: RecordBatch) -> list[str]:
+        """Return a batch's sensitive labels. An implied one always comes with the label that explains it."""
+        return [one for one in ("R", *SENSITIVE) if label_handle(self.context.custodian, self.pid, one) in terms.labels]
 
     def _finished(self, held: Stored, stored: dict[str, Any], new: dict[str, Any]) -> NextVersion:
         (manifest, entry), consents = held, self.context.consents[self.pid]
@@ -106,7 +131,8 @@ class NextVersions:
         if restricts_by_origin(consents):
             wholes = self.wholes.of(self.pid, excluded) if excluded else {}
             keep_restrictions(stored, new, restrictions_on(held, self.context, wholes))
-        return earlier, None if is_same_content(stored, new) else msgspec.json.encode(new)
+        is_repeat = is_same_content(stored, new) and not self.lost_after(earlier)
+        return earlier, None if is_repeat else msgspec.json.encode(new)
 
     def _latest(self, kind: str, identifier: str, version: str) -> Stored:
         """Return a record's latest version, or its reduced copy if that is the version which the source has read."""
@@ -117,7 +143,9 @@ class NextVersions:
         if not held:
             raise Rejected(Code.E_NOT_FOUND, "the patient has no such record")
         named = (
-            x for x in (*held, *Lineage(chart).copies(held)) if version == record_handle(x.batch_id, x.index).hex()
+            one
+            for one in (*held, *Lineage(chart).copies(held))
+            if any(version == record_handle(x.batch_id, x.index).hex() for x in (one, *self.lost_after(one)[-1:]))
         )
         if len(meant := [*named] if version else held) != 1:
             raise Rejected(Code.E_STATE, "the request does not name the latest version of one record")

@@ -1,8 +1,9 @@
 """A chart that has lost batches serves its intact records, and says that others are missing."""
 
 from contextlib import nullcontext
+from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, create_autospec
 
 import pytest
 import trio
@@ -11,7 +12,11 @@ from p2pledger.custodian.backup import restore_comparison
 from p2pledger.custodian.reads import lost_records
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.service.database import Tables
+from p2pledger.gateway.search.paging import WHOLE
+from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource
 from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.health.records.versions import first_of
+from p2pledger.records.version_history import Lineage, last_versions
 from tests.support.client.readers import CUSTODIAN
 from tests.support.health.world import PATIENT, PID
 from tests.support.ledger.ledger import id16
@@ -20,6 +25,7 @@ from tests.unit.gateway.vaults import finding, vault_place
 pytestmark = pytest.mark.slow
 ALLERGY = {"resourceType": "AllergyIntolerance", "id": "heparin", "patient": {"reference": "Patient/ann"}}
 WARNING, DOUBT = "Berg has lost records", "Berg has yet to check"
+FEED = {"who": "feed", "scope": "system/*.cruds"}
 
 
 async def search(place, kind):
@@ -107,3 +113,81 @@ async def test_an_empty_or_restored_chart_warns_until_the_vault_has_been_compare
         await start_watcher(place, lost.tables, monkeypatch)
         without_node._compare_vault()
         assert not await doubts(place)
+
+
+@pytest.mark.parametrize("value", ["70 kg", "80 kg"], ids=["like the remaining version", "like a lost version"])
+async def test_a_source_replaces_lost_corrections_which_stay_outdated_after_a_repair(tmp_path, monkeypatch, value):
+    async def put(text, path="Observation/weight", **headers):
+        answer = await place.ask("PUT", path, finding("weight", text, identifier=numbers), **FEED, **headers)
+        assert answer.status_code == 200, answer.text
+        return answer.headers["etag"]
+
+    async def values():
+        entries = (await place.ask("GET", "Observation?patient=ann")).json()["entry"]
+        return [one["resource"]["valueString"] for one in entries if one["search"]["mode"] == "match"]
+
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        ward, vault, numbers = place.hospital.ward, place.hospital.ward.vault, [{"system": "urn:lab", "value": "1"}]
+        place.hospital.staff("dr-weber,physician,,", "feed,physician,,")
+        await place.take(finding("weight", identifier=numbers))
+        (original,) = vault.chart(PID)
+        tags = [await put("80 kg"), await put("81 kg")]
+        lost = {one: vault.sealed_manifest(one) for one in vault.batches() if one != original.batch_id}
+        for batch_id in lost:
+            vault.store.delete(batch_id)
+        await start_watcher(place, place.hospital.dispatcher.lost.tables, monkeypatch)
+        outdated = await place.ask("PUT", "Observation/weight", finding("weight"), **FEED, **{"If-Match": tags[0]})
+        assert outdated.status_code == 412
+
+        how = {"If-Match": tags[1]} if value == "70 kg" else {"path": "Observation?identifier=urn:lab|1"}
+        assert await put(value, **how) == await put(value)
+        assert await values() == [value]
+        ((manifest, _),) = last_versions(vault.chart(PID))
+        new = manifest.ref(0)
+        assert Lineage(vault.chart(PID)).first(new) == first_of(new, ward.chain.state) == original.ref(0)
+        assert manifest.without([]).skipped == manifest.skipped and not manifest.without([0]).skipped
+
+        for count, batch_id in enumerate(lost, start=3):
+            vault.store.put(batch_id, lost[batch_id])
+            assert await values() == [value]
+            assert len(Lineage(vault.chart(PID)).all_of(original.ref(0))) == count, "an erasure must reach them all"
+        await put("82 kg")
+        assert await values() == ["82 kg"]
+
+
+@pytest.mark.parametrize("others", [[], [ALLERGY]], ids=["alone", "in a larger batch"])
+async def test_a_replacement_does_not_drop_a_label_that_only_the_lost_version_had(tmp_path, others):
+    meta = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        vault = place.hospital.ward.vault
+        place.hospital.staff("dr-weber,physician,,", "feed,physician,,")
+        await place.take(finding("result"))
+        backup = {*vault.batches()}
+        await place.take(finding("result", "positive", meta=meta), *others)
+        vault.store.delete(*{*vault.batches()} - backup)
+        answer = await place.ask("PUT", "Observation/result", finding("result", "confirmed"), **FEED)
+        if others:
+            assert answer.status_code == 412
+            answer = await place.ask("PUT", "Observation/result", finding("result", "confirmed", meta=meta), **FEED)
+        assert answer.status_code == 200, answer.text
+        assert [entry.labels for _, entry in last_versions(vault.chart(PID))] == [("HIV", "r")]
+
+
+async def test_another_members_wholly_lost_chart_does_not_look_closed(tmp_path, monkeypatch):
+    async def merged_warnings():
+        reader, query, types, patient, parameters, _ = asked.call_args.args
+        source = ChartSource("the vault", CUSTODIAN.organisation, reader, None)
+        return " ".join((await source.search(ChartSearch(query, types, patient, parameters), WHOLE)).warnings)
+
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        ward, reader = place.hospital.ward, place.writing.records
+        reader.vaults[0] = replace(reader.vaults[0], is_foreign=True)
+        await place.take(ALLERGY)
+        ward.vault.store.delete(*ward.vault.batches())
+        await start_watcher(place, place.hospital.dispatcher.lost.tables, monkeypatch)
+        asked = create_autospec(type(reader).search, side_effect=type(reader).search)
+        monkeypatch.setattr(type(reader), "search", asked)
+        answer = await place.ask("GET", "AllergyIntolerance?patient=ann")
+        assert answer.status_code == 403 and WARNING in await merged_warnings()
+        ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn"))
+        assert await merged_warnings() == ""

@@ -119,3 +119,11 @@ async def test_an_admissions_details_need_a_consent_for_them_or_the_glass(tmp_pa
         assert await statuses(place, "AllergyIntolerance?patient=ann", "Patient/ann") == [200, 404]
         assert await shown(place, "Patient?identifier=ann", **BTG) == (["ann"], [])
         assert len(await place.custodian.slips(PID)) == 1
+
+
+async def test_every_way_into_a_newly_admitted_patients_chart_opens(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        admit(place)
+        paths = ("/ann/$everything", "/ann/$summary", "?_id=ann&_sort=birthdate", "?_id=ann&_summary=count")
+        paths += ("?_id=ann&_revinclude=Observation:patient", "/ann?_format=xml", "/ann?_elements=name")
+        assert await statuses(place, *(f"Patient{one}" for one in paths)) == [200] * len(paths)
