@@ -50,7 +50,7 @@ def check_cda_patients(
             result.mismatches.append(f"the patient in {place} has the number of {holder.pid.hex()}, not of {pid.hex()}")
         elif found := next(filter(None, (one.contradiction(identity) for one in [*patients, *documents])), None):
             is_hers = holder is not None and _has_known_birth(identity, [*patients, *registered])
-            (result.unchecked if is_hers else result.mismatches).append(
+            (result.unchecked if is_hers or identity.is_recognised_among(patients) else result.mismatches).append(
                 f"the patient in {place} has another {found} than the chart of {pid.hex()} has so far"
             )
         elif not any(one.matches(identity) for one in [*documents, *registered]):

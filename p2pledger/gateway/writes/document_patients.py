@@ -30,7 +30,7 @@ class DocumentPatients:
             return
         records = [self.written[patient]] if patient in self.written else await self._patients(patient)
         known = [PatientIdentity.of_patient(one.data) for one in records]
-        if any(one.contradiction_among(known) for one in named):
+        if any(one.contradiction_among(known) and not one.is_recognised_among(known) for one in named):
             self.stored.note(() if patient in self.written else records[:1])
             raise RequestError(OTHER_PERSON)
 

@@ -4,7 +4,7 @@ Its ids are not ours, so identifiers and dates of birth are compared. Names chan
 """
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -25,6 +25,8 @@ class PatientIdentity:
 
     identifiers: frozenset[Identifier]
     birth_date: str = ""
+    record_numbers: frozenset[Identifier] = frozenset()
+    """The identifiers that a Patient resource marks as current record numbers. A family may share any other."""
 
     @staticmethod
     def of_patient(data: bytes) -> "PatientIdentity":
@@ -51,10 +53,9 @@ class PatientIdentity:
     @staticmethod
     def of_resource(patient: Mapping[str, Any]) -> "PatientIdentity":
         """Read a parsed Patient resource."""
-        found = (one for one, element in objects_in(patient.get("identifier")) if not element)
-        pairs = ((one.get("system"), one.get("value")) for one in found)
-        named = [(system, value) for system, value in pairs if isinstance(system, str) and isinstance(value, str)]
-        return PatientIdentity(_comparable(named), str(patient.get("birthDate") or ""))
+        found = [one for one, element in objects_in(patient.get("identifier")) if not element]
+        numbers = _stated(filter(_is_record_number, found))
+        return PatientIdentity(_stated(found), str(patient.get("birthDate") or ""), numbers)
 
     @staticmethod
     def of_cda(data: bytes) -> "PatientIdentity | None":
@@ -74,6 +75,12 @@ class PatientIdentity:
         """Name a contradiction with what is known of a patient, unless one of her records matches."""
         return None if any(map(self.matches, known)) else next(filter(None, map(self.contradiction, known)), None)
 
+    def is_recognised_among(self, known: "Sequence[PatientIdentity]") -> bool:
+        """Return whether this has her record number and day of birth, which outweigh a changed insurance number."""
+        is_day = len(self.birth_date) == len("YYYY-MM-DD")
+        same_day = (one for one in known if is_day and one.birth_date == self.birth_date)
+        return any(self.matches(PatientIdentity(one.record_numbers)) for one in same_day)
+
     def matches(self, other: "PatientIdentity") -> bool:
         """Return whether the two share an identifier, and contradict each other in nothing."""
         return bool(self.identifiers & other.identifiers) and self.contradiction(other) is None
@@ -85,6 +92,18 @@ class PatientIdentity:
             return f"identifier in the system {min(differing)}"
         is_same_date = self.birth_date.startswith(other.birth_date) or other.birth_date.startswith(self.birth_date)
         return None if is_same_date else "date of birth"
+
+
+def _is_record_number(identifier: Mapping[str, Any]) -> bool:
+    codes = (one.get("code") for one, _ in objects_in(identifier.get("type")))
+    return identifier.get("use") != "old" and "MR" in codes
+
+
+def _stated(identifiers: Iterable[Mapping[str, Any]]) -> frozenset[Identifier]:
+    pairs = ((one.get("system"), one.get("value")) for one in identifiers)
+    return _comparable(
+        [(system, value) for system, value in pairs if isinstance(system, str) and isinstance(value, str)]
+    )
 
 
 def _comparable(identifiers: list[Identifier]) -> frozenset[Identifier]:

@@ -15,7 +15,11 @@ from tests.unit.gateway.writes.test_overlay_write import ANN, FIRST, send
 pytestmark = pytest.mark.slow
 
 NUMBER = {"system": "urn:oid:2.999.7", "value": "1001"}
-HER = {"resourceType": "Patient", "id": "ann", "identifier": [NUMBER], "birthDate": "1980-03-14"}
+INSURANCE = {"system": "urn:oid:2.999.8", "value": "K5"}
+RECORD_NUMBER = NUMBER | {
+    "type": {"coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]}
+}
+HER = {"resourceType": "Patient", "id": "ann", "identifier": [RECORD_NUMBER, INSURANCE], "birthDate": "1980-03-14"}
 
 
 def letter(number="1001", born="19800314", root="2.999.7"):
@@ -35,10 +39,13 @@ def attached(data):
 
 
 async def check_letters(ask):
-    for data in (letter("1002"), letter(born="19550102"), fhir_document(HER | {"birthDate": "1955"})):
+    insured_anew = HER | {"identifier": [NUMBER, INSURANCE | {"value": "K6"}]}
+    twin = HER | {"identifier": [NUMBER | {"value": "1002"}, INSURANCE]}
+    others = (HER | {"birthDate": "1955"}, twin, insured_anew | {"birthDate": "1980"})
+    for data in (letter("1002"), letter(born="19550102"), *map(fhir_document, others)):
         for answer in (await ask("POST", "DocumentReference", attached(data)), await ask("POST", "", provide(data))):
             assert (answer.status_code, "XDSPatientIdDoesNotMatch" in answer.text) == (422, True)
-    for data in (letter("77", root="2.999.9"), fhir_document(HER), letter()):
+    for data in (letter("77", root="2.999.9"), fhir_document(HER), fhir_document(insured_anew), letter()):
         made = await ask("POST", "DocumentReference", attached(data))
         assert made.status_code == 201
     return made.json()
