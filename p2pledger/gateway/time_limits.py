@@ -118,3 +118,8 @@ def _under(limit: _Extend) -> Iterator[None]:
 def _extend(seconds: float) -> None:
     for extend in _limits.get():
         extend(seconds)
+
+
+def time_left_s() -> float:
+    """Return the time until the nearest deadline of the current task."""
+    return max(trio.current_effective_deadline() - trio.current_time(), 0)

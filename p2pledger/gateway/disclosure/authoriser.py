@@ -94,7 +94,7 @@ class Authoriser:
         if not query.is_about(patient):
             return (), []
         if requester is not None and query.is_emergency_read:
-            return await self.directory.merged_in_emergency(patient)
+            return await self.directory.merged_in_emergency(patient, query.recorded_merges)
         visit = self._visit(query, requester, patient)
         return await (self.leased.merged(visit) if visit and self.leased else self.directory.merged(patient)), []
 

@@ -47,6 +47,8 @@ class RecordQuery:
     """Set if the caller is not ours, and so signs their own accesses."""
     is_for_members: bool = False
     """Whether Lists are searched by their ids alone, to find the patients on them. Such a List is never shown."""
+    recorded_merges: dict[str, tuple[str, ...]] = field(default_factory=dict, compare=False)
+    """The other ids of each patient whose links this emergency could not read, so that it waits for them only once."""
 
     @property
     def named_purpose(self) -> str | None:

@@ -6,6 +6,7 @@ apply to related records exactly as they do to any other.
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -29,7 +30,8 @@ from p2pledger.gateway.search.references import (
 )
 from p2pledger.gateway.sources.merged import MergedReader, upstream_source
 from p2pledger.gateway.sources.source import RecordSource
-from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, is_outage
+from p2pledger.gateway.time_limits import time_left_s
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, is_outage, responses_within
 from p2pledger.gateway.upstream.notices import outage_warning
 from p2pledger.health.fhir.directory_types import EQUIPMENT
 from p2pledger.service.http.errors import RequestError
@@ -90,7 +92,8 @@ class RelatedRecords:
     async def unless_outage(self, kind: str, search: Callable[[], Awaitable[Related]]) -> Related:
         """Search for the related records of one type. In an emergency, a failure of the server becomes a warning."""
         try:
-            return await search()
+            with responses_within(time_left_s() / 2) if self.skips_outages else nullcontext():
+                return await search()
         except RequestError as failure:
             if not (self.skips_outages and is_outage(failure)):
                 raise

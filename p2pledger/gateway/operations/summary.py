@@ -32,6 +32,7 @@ from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.time_limits import time_left_s
 from p2pledger.gateway.upstream.client import is_outage, responses_within
 from p2pledger.gateway.upstream.notices import outage_warning
 from p2pledger.health.fhir.clinical.codes import CODES, LOINC, SNOMED
@@ -239,8 +240,7 @@ class SummaryRecords:
 
     def _sharing_time(self) -> AbstractContextManager[None]:
         """Keep a type that hangs from using up the time of an emergency's later searches."""
-        left_s = max(trio.current_effective_deadline() - trio.current_time(), 0)
-        return responses_within(left_s / 2 if self.query.is_emergency_read else inf)
+        return responses_within(time_left_s() / 2 if self.query.is_emergency_read else inf)
 
 
 def _hospital_of(record: GrantedRecord) -> str:

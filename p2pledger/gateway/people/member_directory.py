@@ -25,7 +25,8 @@ from p2pledger.gateway.people.staff_readers import Practitioner, StaffReaders
 from p2pledger.gateway.people.unrecorded_changes import UnrecordedChanges
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Cosigner
-from p2pledger.gateway.upstream.client import is_outage
+from p2pledger.gateway.time_limits import time_left_s
+from p2pledger.gateway.upstream.client import is_outage, responses_within
 from p2pledger.gateway.upstream.notices import LINKS_UNKNOWN
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.fhir.pcf import FOREVER_MS
@@ -114,16 +115,23 @@ class MemberDirectory:
         enrolled = None if self.enrolment is None else await self.enrolment.enrol_for_read(patient, replies)
         return () if enrolled is None else enrolled.merged
 
-    async def merged_in_emergency(self, patient: str) -> tuple[tuple[str, ...], list[str]]:
+    async def merged_in_emergency(
+        self, patient: str, recorded: dict[str, tuple[str, ...]]
+    ) -> tuple[tuple[str, ...], list[str]]:
         """Return what `merged` does, or the recorded merges and a warning if the server fails for Patients.
 
         The failure stands if there is any sign of a further duplicate, who may have forbidden emergency access.
+        `recorded` keeps the recorded merges for the request's later searches.
         """
         if self.enrolment is None:
             return (), []
+        if patient in recorded:
+            return recorded[patient], [LINKS_UNKNOWN]
         enrolment = replace(self.enrolment, seen=[])
+        limit_s = time_left_s() / 4
         try:
-            enrolled = await enrolment.enrol_for_read(patient)
+            with responses_within(limit_s):
+                enrolled = await enrolment.enrol_for_read(patient)
         except RequestError as failure:
             pid = await self.pid_at(self.custodian.organisation, self.people, patient) if is_outage(failure) else None
             if pid is None:
@@ -131,8 +139,10 @@ class MemberDirectory:
             merged = await self._recorded_merges(pid)
             names = [x for one in (pid, *merged) for x in await self.custodian.identifiers(PID_SYSTEM, one.hex())]
             others = tuple(merged.values())
-            if await enrolment.suspects_new_link((patient, *others), names):
-                raise
+            with responses_within(limit_s / (2 + len(others))):
+                if await enrolment.suspects_new_link((patient, *others), names):
+                    raise
+            recorded[patient] = others
             return others, [LINKS_UNKNOWN]
         return () if enrolled is None else enrolled.merged, []
 

@@ -170,7 +170,8 @@ async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name,
     for resource_type, wanted in ids.items():
         for some in comma_lists(wanted):
             try:
-                found |= {_name(one): one for one in await _with_ids(upstream, resource_type, some)}
+                with upstream.sharing_time():
+                    found |= {_name(one): one for one in await _with_ids(upstream, resource_type, some)}
             except RequestError as failure:
                 if upstream.try_to_skip(resource_type, failure):
                     break

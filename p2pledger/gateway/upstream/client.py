@@ -11,7 +11,7 @@ the gateway knows only one address for a record. Responses change it back (`urls
 import json
 import re
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from math import inf
@@ -31,7 +31,7 @@ from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import name_of, with_references_moved
 from p2pledger.gateway.search.type_filters import for_type
-from p2pledger.gateway.time_limits import time_limit
+from p2pledger.gateway.time_limits import time_left_s, time_limit
 from p2pledger.gateway.upstream.notices import (
     WITHHELD,
     Notice,
@@ -286,6 +286,10 @@ class Upstream:
     def skipping_outages(self, warnings: list[str]) -> "Upstream":
         """Return a client that goes on if one of several types fails, and adds a warning to this list instead."""
         return replace(self, _outage_warnings=warnings)
+
+    def sharing_time(self) -> AbstractContextManager[None]:
+        """Keep a type that hangs from using up the request's time, if the answer may do without it."""
+        return nullcontext() if self._outage_warnings is None else responses_within(time_left_s() / 2)
 
     def try_to_skip(self, resource_type: str, failure: RequestError) -> bool:
         """Warn of a type that has failed, if the answer may do without it. Return whether it may."""
@@ -558,8 +562,7 @@ class Upstream:
         skipped, answered = list[RequestError](), set[str]()
 
         async def find_in_time(name: str) -> UpstreamResult:
-            left_s = max(trio.current_effective_deadline() - trio.current_time(), 0)
-            with time_limit(inf if self._outage_warnings is None else left_s / 2):
+            with time_limit(inf if self._outage_warnings is None else time_left_s() / 2):
                 return await find(name)
             raise RequestError(NO_UPSTREAM, _NO_ANSWER)
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 from starlette.requests import Request
 from starlette.responses import Response
-from trio.testing import MockClock
+from trio.testing import MockClock, wait_all_tasks_blocked
 
 from p2pledger.gateway.upstream import client
 from p2pledger.gateway.upstream.client import Upstream
@@ -130,13 +130,21 @@ def clock():
 
 @pytest.mark.slow
 async def test_a_type_that_hangs_costs_an_emergency_summary_no_other_type(tmp_path, monkeypatch, clock):
-    get = client.get_with_headers
+    get, under_way = client.get_with_headers, []
 
     async def hanging(kind, http, url, *more):
         if f"/{kind}?" in url or f"/{kind}/" in url:
+            await wait_all_tasks_blocked()
+            while under_way:  # The jump must not time out the other types.
+                await trio.sleep(0.01)
+                await wait_all_tasks_blocked()
             clock.jump(max(trio.current_effective_deadline() - trio.current_time(), 0))
             await trio.sleep_forever()
-        return await get(http, url, *more)
+        under_way.append(url)
+        try:
+            return await get(http, url, *more)
+        finally:
+            under_way.remove(url)
 
     async with hospital_in(tmp_path, monkeypatch) as hospital, http_client(600) as http:
         hospital.has("ann")
@@ -151,3 +159,9 @@ async def test_a_type_that_hangs_costs_an_emergency_summary_no_other_type(tmp_pa
             assert {"nuts", "bypass"} <= {*ids(summary)}, kind
             sections = {one["title"]: one for one in summary.json()["entry"][0]["resource"]["section"]}
             assert "could not be retrieved" in sections[title]["text"]["div"], kind
+
+        monkeypatch.setattr(client, "get_with_headers", partial(hanging, "Patient"))
+        for path in (SUMMARY, EVERYTHING):
+            answer = await hospital.in_emergency(path)
+            assert {"nuts", "bypass"} <= {*ids(answer)}
+            assert LINKS_UNKNOWN in answer.text
