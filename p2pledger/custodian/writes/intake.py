@@ -7,7 +7,7 @@ earlier work and gets the same reply. Stored records that inherit from the new o
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
+from functools import cache
 
 import structlog
 import trio
@@ -125,8 +125,8 @@ class RecordIntake:
                 raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
             labeller = ChartLabeller(self.vault, context.judges, self._facts)
             wholes = self.wholes or ChartWholes(self.vault, can_decrypt=True)
-            lost_after = cache(partial(trio.from_thread.run, self._lost_after))
-            batch_terms = partial(trio.from_thread.run, self._batch_terms)
+            lost_after = cache(lambda ref: trio.from_thread.run(self._lost_after, ref))
+            batch_terms = cache(lambda batch_id: trio.from_thread.run(self._batch_terms, batch_id))
             versions = NextVersions(pid, context, labeller, wholes, lost_after, batch_terms)
             ref, data = await trio.to_thread.run_sync(_next_version, versions, request)
             if data is None:  # An earlier attempt may have stored this version without committing it.
