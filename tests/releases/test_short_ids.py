@@ -75,7 +75,8 @@ async def test_short_ids_are_read_while_only_the_gateway_or_the_vault_service_is
         await new_gateway.start()
         await open_chart(new_gateway, "?patient=ann&_id=1,2")
         assert await read(new_gateway, "/1", "/2", "/3", "/3?patient=ann") == ["ann", "ann", 503, "ann"]
-        assert await read(new_gateway, "?patient=ben", "/1", "/1?patient=ben", "/2") == [200, 409, "ben", "ann"]
+        assert await read(new_gateway, "?patient=ben", "/1", "/1?patient=ben", "/2") == [200, 409, "ben", 503]
+        assert await read(new_gateway, "?patient=ann&_id=1,2", "/2") == [200, "ann"]
         old_vault.kill()
         new_gateway.kill()
         await new_vault.start()
