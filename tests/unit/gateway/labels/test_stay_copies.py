@@ -15,6 +15,7 @@ from p2pledger.custodian.erasure.decision import ErasureDecider
 from p2pledger.custodian.erasure.steps import EraseLetter, erase_in_vault, make_order
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.fhir.sensitivity import coding_of
@@ -161,4 +162,25 @@ async def test_what_only_the_bundle_said_counts(vault: VaultPlace, ward: str, la
         "entry": entries,
     }
     await vault.custodian.take_in(json.dumps(bundle).encode(), [ANN])
+    assert ["diagnosis" in one for one in await stays(vault, "&_id=second")] == [False] * count
+
+
+@pytest.mark.parametrize(
+    ("judges", "label", "others", "count"),
+    [
+        pytest.param(("p2pledger-3",), "PSY", (), 0, id="labelled in 0.4.0"),
+        pytest.param((), "PSY", (), 0, id="labelled in 0.1.0"),
+        pytest.param(("p2pledger-3",), "N", (record("Flag/ordinary"),), 1, id="visibly unlabelled in 0.4.0"),
+        pytest.param(LabellingPolicy().names, "N", (), 1, id="unlabelled today"),
+    ],
+)
+async def test_a_label_that_may_be_from_an_earlier_releases_bundle_stays(
+    vault: VaultPlace, judges: tuple[str, ...], label: Any, others: tuple[Any, ...], count: int
+) -> None:
+    stay = STAY | {"id": "second", "diagnosis": [{"condition": to("Condition/depression")}]}
+    entries = [{"resource": one} for one in (stay, record("Condition/depression", code=icd("F32.9")), *others)]
+    bundle = {"resourceType": "Bundle", "type": "collection", "meta": {"security": [coding_of(label)]}}
+    without_mark = patch("p2pledger.custodian.ingest.seal.LABELLED_BUNDLE", "Unknown/Name/1")
+    with without_mark, patch.object(LabellingPolicy, "names", judges):
+        await vault.custodian.take_in(json.dumps(bundle | {"entry": entries}).encode(), [ANN])
     assert ["diagnosis" in one for one in await stays(vault, "&_id=second")] == [False] * count
