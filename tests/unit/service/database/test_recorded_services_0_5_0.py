@@ -21,7 +21,7 @@ from p2pledger.custodian.naming.gateway_addresses import gateway_bases
 from p2pledger.custodian.naming.record import FhirServer, Naming, Service
 from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
 from p2pledger.custodian.patients.twins import TwinRows
-from p2pledger.custodian.reads.lost_records import LostBatch, LostRecords
+from p2pledger.custodian.reads.lost_records import RESTORES, LostBatch, LostRecords
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.staff import registration
 from p2pledger.custodian.staff.account_marks import AccountMarks
@@ -52,7 +52,7 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.audit.csv_table import to_csv
-from p2pledger.records.manifest import LABELLED_BUNDLE
+from p2pledger.records.manifest import LABELLED_BUNDLE, Manifest
 from p2pledger.records.objects import store_ids
 from p2pledger.records.wire.naming_wire import SignIn
 from p2pledger.records.wire.portal_wire import SearchStaff
@@ -169,8 +169,16 @@ async def test_used_up_searches_stay_used_up(tables):
 
 
 def test_lost_batches_unsent_batches_and_repeated_imports(tables):
-    assert LostRecords(tables, SimpleNamespace(has_batch=lambda _: False)).of([ANN]) == [LOST]
-    assert [*tables.all(replica_backlog._TABLE)] == [(ID, b"")]
+    lost = LostRecords(tables, SimpleNamespace(has_batch=lambda _: False))
+    assert lost.of([ANN]) == [LOST]
+    tables.put(RESTORES, {b"the restore that was compared": b""})
+    assert not lost.is_restore_uncompared()
+    for table, batch_id, holders in (
+        (replica_backlog._UNCOPIED, ID, ()),
+        (replica_backlog._PARTLY_COPIED, OTHER, (KEY,)),
+    ):
+        waiting = replica_backlog._Waiting(objects=(b"n" * 32,), holders=holders)
+        assert replica_backlog._next_rows(tables.all(table)) == [(batch_id, waiting)]
     assert decode(int, tables.get(restore_losses._IMPORTED, ANN), ROW_BYTES_MAX) == NOW_MS
 
 
@@ -255,8 +263,15 @@ def test_an_accounting_that_names_a_loss_keeps_its_form(folder):
     assert to_csv([], losses=["Details are lost."]) == (folder / "accounting.csv").read_bytes()
 
 
-def test_the_marks_in_records_manifests_and_leases_keep_their_spelling():
+def test_the_new_names_in_a_manifest(folder):
+    manifest = decode(Manifest, (folder / "manifest").read_bytes(), ROW_BYTES_MAX)
+    assert manifest.skipped == {4: [RecordRef(OTHER, 2), RecordRef(ID, 7)]}
+    assert manifest.links == {4: {"urn:uuid:1": "Condition/9"}}
+    assert LABELLED_BUNDLE in [one.name for one in manifest.handles]
+
+
+def test_the_marks_in_records_and_leases_keep_their_spelling():
     tags = [{"system": "urn:p2pledger:corrected", "code": code} for code in ("visit", "author", "202601-202603")]
     record = {"meta": {"tag": tags}}
     assert (corrections_of(record)[:2], former_months(record)) == ([VISIT, AUTHOR], (202601, 202603))
-    assert (LABELLED_BUNDLE, UNNAMED) == ("Labelled/Bundle/1", b"p2pl/unnamed/1\0\0")
+    assert UNNAMED == b"p2pl/unnamed/1\0\0"
