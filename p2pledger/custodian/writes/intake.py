@@ -7,7 +7,6 @@ earlier work and gets the same reply. Stored records that inherit from the new o
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, field, replace
-from functools import cache
 
 import structlog
 import trio
@@ -36,7 +35,7 @@ from p2pledger.custodian.patients.index import PeopleTable, Person, identifiers_
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.writes.intake_checks import check_new_documents, check_revised_document
 from p2pledger.custodian.writes.misfiled_records import MisfiledRecords
-from p2pledger.custodian.writes.next_versions import NextVersion, NextVersions
+from p2pledger.custodian.writes.next_versions import LostVersions, NextVersion, NextVersions
 from p2pledger.health import state_keys
 from p2pledger.health.fhir.file_contents import part_ids, without_content
 from p2pledger.health.fhir.meta import with_meta
@@ -125,15 +124,15 @@ class RecordIntake:
                 raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
             labeller = ChartLabeller(self.vault, context.judges, self._facts)
             wholes = self.wholes or ChartWholes(self.vault, can_decrypt=True)
-            lost_after = cache(lambda ref: trio.from_thread.run(self._lost_after, ref))
-            batch_terms = cache(lambda batch_id: trio.from_thread.run(self._batch_terms, batch_id))
-            versions = NextVersions(pid, context, labeller, wholes, lost_after, batch_terms)
+            versions = NextVersions(pid, context, labeller, wholes)
+            candidates = await trio.to_thread.run_sync(_replaceable, versions, request)
+            versions = replace(versions, lost={x: later for x in candidates if (later := await self._lost_after(x))})
             ref, data = await trio.to_thread.run_sync(_next_version, versions, request)
             if data is None:  # An earlier attempt may have stored this version without committing it.
                 await self._commit(_PlannedBatches([ref.batch_id]))
             else:
                 # Only a source has the record's present content. Anybody else has edited an outdated version.
-                lost = await trio.to_thread.run_sync(lost_after, ref) if isinstance(request, CorrectRecord) else []
+                lost = versions.lost_after(ref) if isinstance(request, CorrectRecord) else []
                 ref = await self._store_revision(ReviseRecord(data, request.patient, ref), lost, patient, context)
             await self._renew_copies(context, patient)
             (taken,) = (one for one in await trio.to_thread.run_sync(self._records, [ref.batch_id]) if one.ref == ref)
@@ -141,16 +140,16 @@ class RecordIntake:
                 ref = await trio.to_thread.run_sync(versions.readable, request.earlier, ref)
             return TakenReply((structs.replace(taken, ref=ref),))
 
-    async def _lost_after(self, ref: RecordRef) -> list[RecordRef]:
-        """Return a record's later versions on the chain, oldest first, if the vault has lost them all."""
+    async def _lost_after(self, ref: RecordRef) -> LostVersions | None:
+        """Return a record's later versions on the chain, if the vault has lost them all."""
         lost = list[RecordRef]()
         while data := await self.ledger().current(state_keys.version(ref.batch_id, ref.index)):
             if (later := decode_version(data).later) is None:
                 break
             if await trio.to_thread.run_sync(self.vault.has_batch, later.batch_id):
-                return []
+                return None
             lost.append(ref := later)
-        return lost
+        return LostVersions(lost, await self._batch_terms(ref.batch_id)) if lost else None
 
     async def _batch_terms(self, batch_id: bytes) -> RecordBatch:
         if (data := await self.ledger().current(state_keys.batch(batch_id))) is None:
@@ -372,11 +371,28 @@ class RecordIntake:
         )
 
 
+def _sent_record(request: ReviseRecord | CorrectRecord) -> ExtractedResource:
+    with_meta(request.data)  # Refuses anything but a JSON object.
+    (item,) = _one_record(request.data, request.patient).items
+    return item
+
+
+def _replaceable(versions: NextVersions, request: ReviseRecord | CorrectRecord | PatchRecord) -> list[RecordRef]:
+    """Return the stored versions that a request may mean."""
+    if isinstance(request, PatchRecord):
+        held, copies = versions.current(request.resource_type, request.resource_id)
+    elif isinstance(request, CorrectRecord):
+        item = _sent_record(request)
+        held, copies = versions.current(item.resource_type, str(item.resource.get("id")))
+    else:
+        return [versions.original_of(request.earlier)]
+    return [*held, *copies]
+
+
 def _next_version(versions: NextVersions, request: ReviseRecord | CorrectRecord | PatchRecord) -> NextVersion:
     if isinstance(request, PatchRecord):
         return versions.patched(request)
-    with_meta(request.data)  # Refuses anything but a JSON object.
-    (item,) = _one_record(request.data, request.patient).items
+    item = _sent_record(request)
     if isinstance(request, CorrectRecord):
         return versions.corrected(item, request.version)
     return versions.revised(item, request.earlier)

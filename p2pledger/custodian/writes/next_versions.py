@@ -1,7 +1,7 @@
 """Work out a vault record's next version, with the protection and the hidden parts that its writer knows nothing of."""
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
@@ -34,6 +34,16 @@ NextVersion = tuple[RecordRef, bytes | None]
 
 
 @dataclass(frozen=True, slots=True)
+class LostVersions:
+    """The later versions of a record that the chain has and the vault has lost."""
+
+    refs: Sequence[RecordRef]
+    """Oldest first."""
+    terms: RecordBatch
+    """What the chain says about the batch of the last one."""
+
+
+@dataclass(frozen=True, slots=True)
 class NextVersions:
     """Prepares updates in one patient's chart. All methods block, and raise Rejected or InvalidInput."""
 
@@ -41,10 +51,24 @@ class NextVersions:
     context: IngestContext
     labeller: ChartLabeller
     wholes: ChartWholes
-    lost_after: Callable[[RecordRef], Sequence[RecordRef]]
-    """Returns the later versions of a record that the chain has and the vault has lost, oldest first."""
-    batch_terms: Callable[[bytes], RecordBatch]
-    """Returns what the chain says about a batch."""
+    lost: Mapping[RecordRef, LostVersions] = field(default_factory=dict)
+    """What is lost after each version that the update may replace."""
+
+    def lost_after(self, ref: RecordRef) -> Sequence[RecordRef]:
+        """Return the lost versions that follow this one, oldest first."""
+        return self.lost[ref].refs if ref in self.lost else ()
+
+    def original_of(self, read: RecordRef) -> RecordRef:
+        """Return the version that an edit of this one replaces."""
+        return self._held(read)[1].original or read
+
+    def current(self, kind: str, identifier: str) -> tuple[list[RecordRef], list[RecordRef]]:
+        """Return the latest version of each record with this id, and their reduced copies."""
+        chart, name = [*self.labeller.vault.chart(self.pid)], (kind, identifier, FHIR_JSON)
+        held = [
+            one.ref(x.index) for one, x in last_versions(chart) if (x.resource_type, x.fhir_id, x.media_type) == name
+        ]
+        return held, [*Lineage(chart).copies(held)]
 
     def revised(self, item: ExtractedResource, read: RecordRef) -> NextVersion:
         """Prepare the update of a writer who has read this version, which may be the reduced copy of a stay."""
@@ -106,8 +130,8 @@ class NextVersions:
         earlier = manifest.ref(entry.index)
         if entry.labels != ("N",):
             keep_sensitivity(stored, new, self._lacking(entry.labels, new, earlier))
-        if lost := self.lost_after(earlier):
-            terms = self.batch_terms(lost[-1].batch_id)
+        if earlier in self.lost:
+            terms = self.lost[earlier].terms
             labels = self._labels_in(terms)
             if terms.n == 1:  # The labels of a larger batch may be those of its other records.
                 keep_sensitivity(stored, new, self._lacking(labels, new, earlier))
@@ -136,15 +160,12 @@ class NextVersions:
 
     def _latest(self, kind: str, identifier: str, version: str) -> Stored:
         """Return a record's latest version, or its reduced copy if that is the version which the source has read."""
-        chart, name = [*self.labeller.vault.chart(self.pid)], (kind, identifier, FHIR_JSON)
-        held = [
-            one.ref(x.index) for one, x in last_versions(chart) if (x.resource_type, x.fhir_id, x.media_type) == name
-        ]
+        held, copies = self.current(kind, identifier)
         if not held:
             raise Rejected(Code.E_NOT_FOUND, "the patient has no such record")
         named = (
             one
-            for one in (*held, *Lineage(chart).copies(held))
+            for one in (*held, *copies)
             if any(version == record_handle(x.batch_id, x.index).hex() for x in (one, *self.lost_after(one)[-1:]))
         )
         if len(meant := [*named] if version else held) != 1:
