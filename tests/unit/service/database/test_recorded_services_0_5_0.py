@@ -52,6 +52,7 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.audit.csv_table import to_csv
+from p2pledger.records.consent_names import Names
 from p2pledger.records.manifest import LABELLED_BUNDLE, Manifest
 from p2pledger.records.objects import store_ids
 from p2pledger.records.wire.naming_wire import SignIn
@@ -261,6 +262,12 @@ def test_roots_for_label_tables(folder):
 
 def test_an_accounting_that_names_a_loss_keeps_its_form(folder):
     assert to_csv([], losses=["Details are lost."]) == (folder / "accounting.csv").read_bytes()
+
+
+def test_a_names_file_states_its_patient(folder):
+    assert Names.load((folder / "names.json").read_text()) == Names(
+        {"Practitioner/7": ID}, {"label/PSY": OTHER}, pid=ANN
+    )
 
 
 def test_the_new_names_in_a_manifest(folder):
