@@ -1,12 +1,13 @@
-"""Operators upgrade a consortium of the previous release one member at a time, and adopt the newest protocol version.
+"""Operators upgrade a consortium of an earlier release one member at a time.
 
-They follow the release's upgrade steps, while the libraries of both releases register patients, grant and revoke
-consents, and read from a vault. No gateway or portal runs until the end; `test_services.py` has the released ones.
+They follow the steps in `docs/releases/`, while the libraries of both releases register patients, grant and revoke
+consents, and read from a vault. No portal or staff server runs; `test_services.py` has released ones.
 """
 
 import json
 import re
 import sys
+import tomllib
 from collections import defaultdict
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from p2pledger import __version__
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.client.ledger import open_ledger
 from p2pledger.demo import gateway
@@ -23,7 +25,17 @@ from p2pledger.primitives.errors import Code
 from tests.processes.node.health import agree, all_remains, height, reaches, until
 from tests.releases.consortium import PATIENCE_S
 from tests.releases.programs import Result
-from tests.releases.upgrading import CITY, NEW, OLD, OLD_PROTOCOL, Operators, old_consortium
+from tests.releases.upgrading import (
+    BEFORE_NEWEST_PROTOCOL,
+    CITY,
+    GATEWAY,
+    NEW,
+    OLD,
+    PREVIOUS,
+    Operators,
+    old_consortium,
+)
+from tests.releases.upgrading_gateway import ALLERGY, PERMITTING, Gateway, old_gateway
 
 pytestmark = [pytest.mark.process, pytest.mark.extended("upgrade"), pytest.mark.timeout(1_800)]
 
@@ -34,32 +46,45 @@ ALLERGIES = [*(f"Allergy to {what}" for what in ("fish", "grass pollen", "mould"
 STORY = [Code.E_NO_CONSENT, Code.OK, Code.E_REVOKED]
 
 
-async def test_a_consortium_of_the_previous_release_is_upgraded_under_load_and_loses_nothing(tmp_path, monkeypatch):
+@pytest.fixture(autouse=True)
+def own_data_home(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
-    async with old_consortium(tmp_path) as operators:
-        alice, bob = await admit_alice(operators)
-        chart = records_in(await read(operators, OLD, "bob", "--all"))
-        assert len(chart) == 161
-        await operators.must(
-            OLD, "alice", "consent", "revoke", json.loads((tmp_path / "bob.card").read_text())["consent"]
-        )
 
-        operators.start_load(OLD, DOCTORS[OLD])
+
+async def test_a_consortium_of_the_previous_release_is_upgraded_under_load_and_loses_nothing(tmp_path):
+    async with old_consortium(PREVIOUS, tmp_path) as operators, old_gateway(operators) as fhir:
+        alice, bob = await admit_alice(operators)
+        chart = await read_as_bob_and_revoke(operators)
+
+        await upgrade_members(operators)
+        await upgrade_gateway(operators, fhir)
+        await take_steps_of_0_5_0(operators)
+        await operators.register("service", "service")
+        await move_to_one_settings_file(operators, fhir)
+        await check_backups(operators)
         await operators.load_goes_on()
-        first, *others = (name for name in operators.cluster.names if name != CITY)
-        await upgrade_member(operators, first)
-        operators.start_load(NEW, DOCTORS[NEW])
-        for name in (CITY, *others):  # City is second, so each release's vault service meets nodes of both.
-            await upgrade_member(operators, name)
-        await finish_upgrade(operators)
-        await adopt_protocol(operators)
         await operators.stop_load()
 
-        await check_old_records_and_consents(operators, alice, chart)
-        await run_consent_examples(operators, bob)
-        await check_restriction(operators)
-        await check_logs(operators, alice)
-        await run_contract_examples(operators)
+        await check_ledger_and_vault(operators, alice, bob, chart)
+        await fhir.check_log()
+        assert await example("read_through_gateway.py", fhir.token_file, fhir.base, PERMITTING) == f"{ALLERGY}\n"
+        await check_chain(operators)
+
+
+async def test_an_older_consortium_is_upgraded_under_load_and_adopts_the_newest_protocol_version(tmp_path):
+    async with old_consortium(BEFORE_NEWEST_PROTOCOL, tmp_path) as operators:
+        alice, bob = await admit_alice(operators)
+        chart = await read_as_bob_and_revoke(operators)
+
+        await upgrade_members(operators)
+        await take_steps_of_0_4_0(operators)
+        await take_steps_of_0_5_0(operators)
+        await check_backups(operators)
+        await adopt_protocol(operators)
+        await operators.stop_load()
+        await operators.register("service", "service")
+
+        await check_ledger_and_vault(operators, alice, bob, chart)
         await run_gateway_example(operators)
         await check_chain(operators)
 
@@ -77,6 +102,15 @@ async def admit_alice(operators: Operators) -> tuple[str, str]:
         terms = (f"--actor=person:{did}", "--purpose=treatment", "--everything", "--for=24h")
         await operators.must(OLD, "alice", "consent", "grant", *terms, f"--to={folder / name}.card")
     return alice, ids["bob"]
+
+
+async def read_as_bob_and_revoke(operators: Operators) -> list[str]:
+    """Return Alice's chart as the old release shows it to Bob, who then loses his consent."""
+    chart = records_in(await read(operators, OLD, "bob", "--all"))
+    assert len(chart) == 161
+    card = json.loads((operators.folder / "bob.card").read_text())
+    await operators.must(OLD, "alice", "consent", "revoke", card["consent"])
+    return chart
 
 
 async def read(operators: Operators, release: str, doctor: str, which: str, index: str = "index") -> Result:
@@ -101,10 +135,20 @@ def assert_denied(result: Result, code: Code) -> None:
 # The upgrade
 
 
+async def upgrade_members(operators: Operators) -> None:
+    operators.start_load(OLD, DOCTORS[OLD])
+    await operators.load_goes_on()
+    first, *others = (name for name in operators.cluster.names if name != CITY)
+    await upgrade_member(operators, first)
+    operators.start_load(NEW, DOCTORS[NEW])
+    for name in (CITY, *others):  # City is second, so each release's vault service meets nodes of both.
+        await upgrade_member(operators, name)
+
+
 async def upgrade_member(operators: Operators, name: str) -> None:
     """Upgrade one member. While it is down, every block needs the votes of all others, whichever release they run."""
     cluster = operators.cluster
-    assert await newest_protocol_of(operators, name) == OLD_PROTOCOL
+    assert await version_of(operators, name) == operators.old_version
     await operators.must(OLD, name, "member", "backup", "--to", *backup_place(operators, name, "old backups"))
     if name == CITY:
         await operators.stop_vault()
@@ -114,7 +158,7 @@ async def upgrade_member(operators: Operators, name: str) -> None:
     await cluster.start(name)
     await cluster.wait_ready(name, timeout_s=PATIENCE_S)
     await operators.wait_for("ready +yes", NEW, name, "status")
-    assert await newest_protocol_of(operators, name) == PROTOCOL_VERSION
+    assert await version_of(operators, name) == __version__
     if name == CITY:
         await operators.start_vault(NEW)
     await operators.load_goes_on()
@@ -126,28 +170,83 @@ def backup_place(operators: Operators, name: str, folder: str = "daily backups")
     return operators.folder / folder / name, f"--keys={operators.folder / 'backup keys' / name}"
 
 
-async def newest_protocol_of(operators: Operators, name: str) -> int:
-    """Return the newest protocol version that a node's software supports, which tells the releases apart."""
-    (version,) = re.findall(r'node_info\{.*protocol="(\d+)"', await operators.cluster.ops(name, "/metrics"))
-    return int(version)
+async def version_of(operators: Operators, name: str) -> str:
+    """Return the release that a member's node is running."""
+    (version,) = re.findall(r'node_info\{.*version="([^"]+)"', await operators.cluster.ops(name, "/metrics"))
+    return version
 
 
-async def finish_upgrade(operators: Operators) -> None:
-    """Take the steps that remain in City's home once none of its programs runs the old release."""
-    place = backup_place(operators, CITY)
+async def upgrade_gateway(operators: Operators, fhir: Gateway) -> None:
+    """Follow "Check who is who". Until now, the old gateway has run beside the new nodes and vault service."""
+    await fhir.check_decisions()
+    await operators.wait_for(r"\S", NEW, CITY, "naming", "show")
+    await fhir.restart()
+    await fhir.check_decisions()
+    await operators.must(NEW, GATEWAY, "gateway", "enrol", fhir.folder)
+    await operators.must(NEW, GATEWAY, "gateway", "contradicted", fhir.folder)
+    assert fhir.issuer.url in (await operators.must(NEW, CITY, "naming", "show")).out
+
+
+async def take_steps_of_0_4_0(operators: Operators) -> None:
+    """Take the steps that remain in City's home once none of its programs runs release 0.3.0."""
     for words in (
         ("vault", "index"),
-        ("member", "backup", "--keep=1", "--to", *place),
+        ("member", "backup", "--keep=1", "--to", *backup_place(operators, CITY)),
         ("record", "relabel", "--less-inherited"),
         ("record", "relabel", "--less-inherited", "--renew"),
         ("patient", "joined"),
         ("audit", "exposures", f"--until={datetime.now(UTC).date()}"),
-        ("doctor",),
-        ("member", "backup", "--keep=1", "--to", *place),
-        ("member", "drill", *place),
     ):
         await operators.must(NEW, CITY, *words)
-    # Until the vote, the old backup is the way back, although the daily ones have changed the folder of its keys.
+
+
+async def take_steps_of_0_5_0(operators: Operators) -> None:
+    """Relabel City's vault, choose the narrow rule, and repeat its erasures."""
+    await operators.must(NEW, CITY, "member", "backup", "--keep=1", "--to", *backup_place(operators, CITY))
+    await operators.must(NEW, CITY, "record", "relabel", "--output=json")
+    await operators.must(NEW, CITY, "record", "relabel", "--renew")
+    checked = await operators.run(NEW, CITY, "doctor")
+    (problem,) = re.findall(r"(?m)^wrong +(.*)", checked.out)
+    assert checked.status == 1 and problem.startswith("no table classifies")
+    assert (await operators.must(NEW, CITY, "patient", "review", "--output=json")).data == []
+
+    labels = operators.cluster.member(CITY).layout.labels
+    labels.mkdir(exist_ok=True)
+    # Building tables needs licensed releases, so City accepts that a quarter of Alice's records are unclassified.
+    (labels / "settings.toml").write_text('inheritance = "narrow"\nunclassified_percent_max = 30\n')
+    await operators.stop_vault()
+    await operators.start_vault(NEW)
+    await operators.must(NEW, CITY, "record", "relabel", "--less-inherited", "--renew")
+    await operators.must(NEW, CITY, "erase", "recheck")
+    await operators.must(NEW, CITY, "doctor")
+
+
+async def move_to_one_settings_file(operators: Operators, fhir: Gateway) -> None:
+    """Describe the hospital, and set the new vault options. The old release then refuses City's home."""
+    hospital = {"host": "127.0.0.1", "issuer": fhir.issuer.url, "gateway_folder": str(fhir.folder)}
+    settings = tomllib.loads((fhir.folder / "gateway.toml").read_text())
+    own = {key: settings[key] for key in ("base", "listen", "ops_listen", "overlay", "limits")}
+    operators.configure(hospital=hospital, gateway=own, vault={"auto_erase": True, "own_keys": True})
+    checked = await operators.run(NEW, CITY, "config", "check")
+    assert checked.status != 0 and "config.toml differ in" in checked.out + checked.err
+    (fhir.folder / "gateway.toml").unlink()
+    await operators.must(NEW, CITY, "member", "setup")
+    await operators.must(NEW, CITY, "config", "check")
+    await operators.stop_vault()
+    await operators.cluster.stop(CITY, timeout_s=PATIENCE_S)
+    await operators.cluster.start(CITY)
+    await operators.cluster.wait_ready(CITY, timeout_s=PATIENCE_S)
+    await operators.start_vault(NEW)
+    await fhir.restart()
+    await fhir.check_decisions()
+    await operators.must(NEW, CITY, "doctor")
+
+
+async def check_backups(operators: Operators) -> None:
+    place = backup_place(operators, CITY)
+    await operators.must(NEW, CITY, "member", "backup", "--keep=1", "--to", *place)
+    await operators.must(NEW, CITY, "member", "drill", *place)
+    # Until a vote, the old backup is the way back, although the daily ones have changed the folder of its keys.
     await operators.must(OLD, CITY, "member", "drill", *backup_place(operators, CITY, "old backups"))
 
 
@@ -181,6 +280,14 @@ async def restrict_treatment(operators: Operators) -> Result:
 
 
 # What must hold afterwards
+
+
+async def check_ledger_and_vault(operators: Operators, alice: str, bob: str, chart: list[str]) -> None:
+    await check_old_records_and_consents(operators, alice, chart)
+    await run_consent_examples(operators, bob)
+    await check_restriction(operators)
+    await check_logs(operators, alice)
+    await run_contract_examples(operators)
 
 
 async def check_old_records_and_consents(operators: Operators, alice: str, chart: list[str]) -> None:
@@ -262,7 +369,6 @@ async def run_consent_examples(operators: Operators, bob: str) -> None:
 
 async def run_contract_examples(operators: Operators) -> None:
     await vote(operators, "contract", "propose", "beds", ROOT / "examples" / "beds" / "beds.py")
-    await operators.register("service", "service")
     await operators.wait_for("def book", NEW, CITY, "contract", "show", "beds")
     await operators.must(NEW, CITY, "contract", "readers", "grant", "--kind=service", "--contract=beds")
     node = operators.cluster.address(CITY)

@@ -1,10 +1,11 @@
-"""A consortium that the previous release has founded, as its operators run it with the programs of either release."""
+"""A consortium that an earlier release has founded, as its operators run it with the programs of either release."""
 
 import json
 import re
 import subprocess
 import sys
 import time
+import tomllib
 from collections.abc import AsyncIterator, Mapping
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field
@@ -19,6 +20,7 @@ from p2pledger.demo.gateway import free_port
 from p2pledger.home.config import Address
 from p2pledger.home.home import load_founding
 from p2pledger.home.layout import Layout
+from p2pledger.home.settings_editor import toml_text
 from p2pledger.node.genesis.ceremony import CreatedMember
 from tests.processes.node.forked import run_forked
 from tests.processes.node.health import until
@@ -26,9 +28,13 @@ from tests.processes.node.ports import addresses_of, reserved
 from tests.releases.consortium import PATIENCE_S
 from tests.releases.programs import Release, Result, released
 
-OLD, NEW = "0.3.0", "this checkout"
-OLD_PROTOCOL = 3
+PREVIOUS = "0.4.0"
+BEFORE_NEWEST_PROTOCOL = "0.3.0"
+"""The last release that founded chains with the protocol version before the newest."""
+OLD, NEW = "old release", "this checkout"
 CITY = "City Hospital"
+GATEWAY = "gateway"
+"""Who runs the commands that take a gateway's folder, and neither a home nor a wallet."""
 _PARAMETERS = {"notice_ms": 1_000, "heartbeat_ms": 1_000, "checkpoint_interval": 10, "refusals_max": 100_000}
 _LOAD = Path(__file__).with_name("released") / "load.py"
 _RETRY_S = 0.5
@@ -60,6 +66,7 @@ class Operators:
 
     folder: Path
     cluster: Cluster
+    old_version: str
     release: Release
     vault: Program
     stack: ExitStack
@@ -71,7 +78,7 @@ class Operators:
         return self.release.environ if release == OLD else {}
 
     async def run(self, release: str, who: str, *words: object) -> Result:
-        """Run a command for a member, or for the person at City Hospital who has the wallet `who`."""
+        """Run a command for a member, for GATEWAY, or for the person at City Hospital who has the wallet `who`."""
         arguments = [*map(str, words), *self._acting(who)]
         if release == OLD:
             result = await trio.to_thread.run_sync(self.release.run, *arguments)
@@ -94,6 +101,8 @@ class Operators:
                 await trio.sleep(_RETRY_S)
 
     def _acting(self, who: str) -> list[str]:
+        if who == GATEWAY:
+            return []
         if who in self.cluster.names:
             return [f"--home={self.cluster.homes[who]}"]
         nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in self.cluster.addresses()]
@@ -114,15 +123,20 @@ class Operators:
             await self.must(OLD, CITY, "identity", "credential", f"--subject={did}", "--role=physician")
         return did
 
+    def configure(self, **sections: Mapping[str, object]) -> None:
+        """Add settings to City's config.toml."""
+        file = self.cluster.member(CITY).layout.config
+        settings = tomllib.loads(file.read_text())
+        file.write_text(
+            toml_text(settings | {name: {**settings.get(name, {}), **new} for name, new in sections.items()})
+        )
+
     async def start_vault(self, release: str) -> None:
-        addresses = {"LISTEN": f"127.0.0.1:{self.vault.port}", "OPS_LISTEN": "127.0.0.1:0"}
-        self.vault.environ = {**self.environ(release), **{f"P2PLEDGER_VAULT__{k}": v for k, v in addresses.items()}}
+        self.vault.environ = self.environ(release)
         await self.vault.start()
 
     async def stop_vault(self) -> None:
-        self.vault.process.terminate()
-        assert await trio.to_thread.run_sync(self.vault.process.wait, PATIENCE_S) == 0, self.vault.log.read_text()
-        self.vault.process = None
+        await stop(self.vault)
 
     def start_load(self, release: str, doctor: str) -> None:
         """Start a physician's load with the library of a release."""
@@ -156,11 +170,18 @@ class Operators:
         return [row for load in self.loads for row in load.reported(kind)]
 
 
+async def stop(program: Program) -> None:
+    """Stop a service as systemd does, and require a clean exit."""
+    program.process.terminate()
+    assert await trio.to_thread.run_sync(program.process.wait, PATIENCE_S) == 0, program.log.read_text()
+    program.process = None
+
+
 @asynccontextmanager
-async def old_consortium(folder: Path) -> AsyncIterator[Operators]:
+async def old_consortium(version: str, folder: Path) -> AsyncIterator[Operators]:
     """Found four members with the old release, and run their nodes and City's vault service with it."""
     with ExitStack() as stack:
-        release = stack.enter_context(released(OLD, folder))
+        release = stack.enter_context(released(version, folder))
         cluster = _found(release, folder / "net")
         stack.enter_context(reserved(addresses_of(cluster)))
         stack.enter_context(cluster)
@@ -168,7 +189,8 @@ async def old_consortium(folder: Path) -> AsyncIterator[Operators]:
         serve = [sys.executable, "-m", "p2pledger", "vault", "serve", f"--home={cluster.homes[CITY]}"]
         vault = Program("vault service", serve, await free_port(), folder / "vault.log")
         stack.callback(vault.kill)
-        operators = Operators(folder, cluster, release, vault, stack)
+        operators = Operators(folder, cluster, version, release, vault, stack)
+        operators.configure(vault={"listen": f"127.0.0.1:{vault.port}", "ops_listen": "127.0.0.1:0"})
         await cluster.start(environ=release.environ)
         await cluster.wait_ready(timeout_s=PATIENCE_S)
         await operators.start_vault(OLD)
