@@ -67,6 +67,8 @@ class MemberDirectory:
         self._charts = Charts(custodian, ledger, copy, self.unrecorded)
         self._patients: ExpiringCache[tuple[bytes, str, str], tuple[bytes | None]] = ExpiringCache()
         self._ordinary: ExpiringCache[tuple[bytes, str, int, int], ChartIndex] = ExpiringCache()
+        self._suspected = set[str]()
+        """The patients with a sign of a further duplicate, until their links can be followed again."""
 
     # Staff
 
@@ -113,6 +115,7 @@ class MemberDirectory:
     async def merged(self, patient: str, replies: Replies | None = None) -> tuple[str, ...]:
         """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
         enrolled = None if self.enrolment is None else await self.enrolment.enrol_for_read(patient, replies)
+        self._suspected.discard(patient)
         return () if enrolled is None else enrolled.merged
 
     async def merged_in_emergency(
@@ -127,20 +130,22 @@ class MemberDirectory:
             return (), []
         if patient in recorded:
             return recorded[patient], [LINKS_UNKNOWN]
+        pid = await self.pid_at(self.custodian.organisation, self.people, patient)
+        if pid is None or patient in self._suspected:
+            return await self.merged(patient), []
         enrolment = replace(self.enrolment, seen=[])
-        limit_s = time_left_s() / 4
         try:
-            with responses_within(limit_s):
+            with responses_within(time_left_s() / 2):
                 enrolled = await enrolment.enrol_for_read(patient)
         except RequestError as failure:
-            pid = await self.pid_at(self.custodian.organisation, self.people, patient) if is_outage(failure) else None
-            if pid is None:
+            if not is_outage(failure):
                 raise
             merged = await self._recorded_merges(pid)
             names = [x for one in (pid, *merged) for x in await self.custodian.identifiers(PID_SYSTEM, one.hex())]
             others = tuple(merged.values())
-            with responses_within(limit_s / (2 + len(others))):
+            with responses_within(time_left_s() / (8 + len(others))):
                 if await enrolment.suspects_new_link((patient, *others), names):
+                    self._suspected.add(patient)
                     raise
             recorded[patient] = others
             return others, [LINKS_UNKNOWN]

@@ -651,7 +651,7 @@ class Upstream:
 @contextmanager
 def responses_within(limit_s: float) -> Iterator[None]:
     """Fail each upstream request of the block that takes longer. A search with many quick pages is not cut short."""
-    outer = _response_limit_s.set(limit_s)
+    outer = _response_limit_s.set(min(limit_s, _response_limit_s.get()))
     try:
         yield
     finally:

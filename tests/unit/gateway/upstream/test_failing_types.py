@@ -99,9 +99,11 @@ async def test_without_patients_an_emergency_goes_by_recorded_merges_and_their_b
         assert (await hospital.pulses("ann")).status_code == 502
 
         behind.put(person("eve", link=[link("replaces", "unread")]))
-        for text in ("/Patient?", "unread"):
+        for text in ("/Patient?", "unread", "/Patient"):  # The last one hides the link, which must not be forgotten.
             failing[:] = [text]
             assert (await pulses("eve")).status_code == 502
+        failing.clear()
+        assert (await pulses("eve")).status_code == 403
 
 
 @pytest.mark.parametrize("status", [404, 429, 503, None])
