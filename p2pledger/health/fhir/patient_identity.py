@@ -96,7 +96,8 @@ class PatientIdentity:
 
 def _is_record_number(identifier: Mapping[str, Any]) -> bool:
     codes = (one.get("code") for one, _ in objects_in(identifier.get("type")))
-    return identifier.get("use") != "old" and "MR" in codes
+    is_number = not set("123456789").isdisjoint(str(identifier.get("value")))  # Unlike UNKNOWN or 000.
+    return is_number and identifier.get("use") != "old" and "MR" in codes
 
 
 def _stated(identifiers: Iterable[Mapping[str, Any]]) -> frozenset[Identifier]:
