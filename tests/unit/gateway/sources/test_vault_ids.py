@@ -283,7 +283,8 @@ async def test_a_document_is_put_together_from_the_chart_that_is_named(tmp_path)
     async with two_charts(tmp_path, chart=chart) as place:
         for patient in ("ann", "ben"):
             answer = await place.ask("GET", f"Composition/1/$document?patient={patient}")
-            letter, result = (one["resource"] for one in answer.json()["entry"])
+            letter, result, outcome = (one["resource"] for one in answer.json()["entry"])
+            assert "no Patient record" in outcome["issue"][0]["details"]["text"]  # The letter lacks its subject.
             assert (letter["title"], result["valueString"]) == (patient, patient)
             assert await statuses(place, "Composition/1/$document") == [409]
 
