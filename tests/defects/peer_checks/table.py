@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 
+from p2pledger.cli.commands import COMMANDS
 from tests.defects.peer_checks.search import Finding
 
 TABLE = Path(__file__).with_name("README.md")
@@ -35,7 +36,8 @@ def render(findings: Mapping[str, Finding]) -> str:
         tried = f"runs that pass: {finding.tries}" if finding.tries else "it never fires"
         result = f"{kind}; {tried}" if finding.seed is None else f"seed {finding.seed}: {finding.how}"
         function, _, condition = check.partition(": ")
-        rows.append(f"| {function} | `{condition}` | {result} |")
+        code = condition if condition.split()[0] not in COMMANDS else f"({condition})"  # Or it reads as a command.
+        rows.append(f"| {function} | `{code}` | {result} |")
         counts[kind] += 1
     summary = f"Of {len(findings)} checks: {', '.join(f'{count} {kind}' for kind, count in counts.most_common())}."
     return "\n".join([_INTRODUCTION, summary, "", *rows, ""])
