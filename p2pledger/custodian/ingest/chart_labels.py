@@ -15,8 +15,10 @@ from typing import Any, TypeAlias
 from cachetools import LRUCache
 
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
+from p2pledger.custodian.ingest.kept_labels import kept_labels
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult, RecordFacts, spread
 from p2pledger.custodian.ingest.spool import LazySequence
+from p2pledger.health.fhir.editing import edited, with_links
 from p2pledger.health.fhir.file_contents import examine, with_findings
 from p2pledger.health.fhir.inheritance import LabelGraph, Step, steps_from_target
 from p2pledger.health.fhir.sensitivity import Label, by_reason, coding_of, covers, plain, restricted
@@ -112,6 +114,14 @@ class ChartLabeller:
             heirs = [(one, found) for one, found in today if not covers(one[1].labels, found)]
         judged = LabellingResult.of(incoming, labels[: len(incoming)])
         return Arrival(judged, heirs, frozenset(unreadable), chart.relabelled)
+
+    def without_reason(self, stored: Stored) -> set[Label]:
+        """Return the labels of a stored record that no edit removes, because nothing in the record gives them today."""
+        manifest, entry = stored
+        item = self.stored_item(0, stored, set())
+        linked = edited(with_links(item.resource, manifest.links.get(entry.index, {})))
+        (labels,) = self.arrival(manifest.pid, [linked], {manifest.ref(entry.index)}).judged.by_reason
+        return kept_labels(self.vault, manifest, entry, plain(labels))
 
     def today(self, pid: bytes, *, keeps_unexplained: bool) -> list[tuple[Stored, set[Label]]]:
         """Return a chart's records with the labels that they would get today. Raises as `Vault.open_record` does."""

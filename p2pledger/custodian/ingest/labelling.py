@@ -49,7 +49,7 @@ from p2pledger.health.fhir.inheritance import (
     without_diagnoses,
 )
 from p2pledger.health.fhir.own_tables import read_table, read_value_set, table_name
-from p2pledger.health.fhir.sensitivity import Label, by_reason, marks, restricted
+from p2pledger.health.fhir.sensitivity import Label, by_reason, marks, plain, restricted
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.table_files import TableFile
 from p2pledger.health.records.commitments import FHIR_JSON
@@ -122,6 +122,11 @@ class LabellingResult:
         """Build the result from the records' facts, and from what `spread` returned for them."""
         unjudged = frozenset(place for place, one in enumerate(facts) if one.is_unjudged)
         return LabellingResult([*map(restricted, labels)], unjudged, [*map(by_reason, labels)])
+
+    def with_labels(self, added: Mapping[int, set[Label]]) -> "LabellingResult":
+        """Add labels to the records at some positions. The result has its `labels` as `by_reason` writes them."""
+        labels = [by_reason({*plain(x), *added[at]}) if added.get(at) else x for at, x in enumerate(self.labels)]
+        return LabellingResult(labels, self.unjudged, labels)
 
     def between(self, first: int, end: int) -> "LabellingResult":
         """Return the results for the records from `first` up to but excluding `end`, renumbered from 0."""

@@ -16,10 +16,13 @@ from datetime import datetime
 from functools import lru_cache, reduce
 from typing import Any
 
+from p2pledger.custodian.ingest.kept_labels import kept_labels
+from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
+from p2pledger.health.fhir.editing import edited
 from p2pledger.health.fhir.identity import are_several, is_server_id, may_be_same_source, more_informative, source_of
-from p2pledger.health.fhir.sensitivity import covers
+from p2pledger.health.fhir.sensitivity import Label, covers
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, commit
 from p2pledger.health.records.versions import RecordSupersede, Revision
@@ -162,8 +165,20 @@ class ChartComparison:
             taken = [one for place in places for one in self._taken(place, part.items[place], labels[place])]
             for some in _cut(taken):
                 digest = _digest(part, some) if is_begun else part.digest
-                yield replace(part, taken=some, sources=self._sources, digest=digest)
+                judged = self._with_inherited(part.judged, some)
+                yield replace(part, taken=some, sources=self._sources, digest=digest, judged=judged)
                 is_begun = True
+
+    def _with_inherited(self, judged: LabellingResult, taken: Sequence[Taken]) -> LabellingResult:
+        """Keep the labels that the superseded records have inherited. A file can lower only a record's own labels."""
+        kept = defaultdict[int, set[Label]](set)
+        for place, earlier in taken:
+            held = None if earlier is None else self._opened(earlier.batch_id)[earlier.index]
+            if held and held.entry.media_type == FHIR_JSON and not covers(judged.labels[place], held.entry.labels):
+                resource = self._read(held)
+                own = self._origin.judges.facts([edited(resource)])[0].own if resource else set()
+                kept[place] |= kept_labels(self._vault, held.manifest, held.entry, own)
+        return judged.with_labels(kept) if kept else judged
 
     def _rounds(self, items: Sequence[ExtractedResource]) -> Iterator[Sequence[int]]:
         """Yield all positions in rounds, so that each version of a record has its own round, oldest first."""

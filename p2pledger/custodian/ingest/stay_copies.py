@@ -15,6 +15,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller, ChartStays
 from p2pledger.custodian.ingest.commit import commit_missing, keep_and_commit
 from p2pledger.custodian.ingest.heirs import capsules_for, not_erased
+from p2pledger.custodian.ingest.kept_labels import may_be_labelled_bundle
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import IngestContext
@@ -23,17 +24,15 @@ from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.inheritance import RecordLinks
 from p2pledger.health.fhir.reduced_stays import reduced
 from p2pledger.health.fhir.resources import local_id, objects_in
-from p2pledger.health.fhir.sensitivity import by_reason, covers, plain
+from p2pledger.health.fhir.sensitivity import by_reason, covers
 from p2pledger.health.records.commitments import FHIR_JSON, commit
 from p2pledger.primitives.errors import Rejected
-from p2pledger.records.manifest import LABELLED_BUNDLE, Manifest, ManifestEntry
+from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.wallet.keyring import Patient
 
 _LABEL_SOURCES = ("location", "partOf", "episodeOfCare", "diagnosis", "reasonReference", "basedOn", "appointment")
-_EARLIER_TABLES = frozenset({"p2pledger-1", "p2pledger-2", "p2pledger-3"})
-"""The built-in code tables up to release 0.4.0, by which their batches are recognised. Release 0.1.0 named none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +75,7 @@ class StayCopies:
         if not candidates:
             return []
         stays, withheld, found = self.labeller.stays(chart[0].pid), self.labeller.vault.withheld(), list[Relabelled]()
-        labelled = {one.batch_id for one in chart if _may_be_labelled_bundle(one)}
+        labelled = {one.batch_id for one in chart if may_be_labelled_bundle(one)}
         ids = {entry.resource_id for one in chart for entry in one.entries}
         for one in (x for x in candidates if str(x.ref) not in withheld):
             try:
@@ -111,20 +110,6 @@ class StayCopies:
 
         rest = reduced(editable(data), lambda name, value: is_telling({"resourceType": "Encounter", name: [value]}))
         return None if is_telling(rest) else replace(stay, labels=by_reason(allowed), reduced=msgspec.json.encode(rest))
-
-
-def _may_be_labelled_bundle(batch: Manifest) -> bool:
-    """Return whether a batch's visits may have come in a Bundle with a sensitive label.
-
-    Releases up to 0.4.0 did not note that, so any label that all their records share may have been the Bundle's.
-    """
-    if any(one.name == LABELLED_BUNDLE for one in batch.handles):
-        return True
-    is_earlier = not batch.judges or not _EARLIER_TABLES.isdisjoint(batch.judges)
-    if not is_earlier or not batch.entries or batch.change == "relabelled":
-        return False
-    labels = {*plain(batch.entries[0].labels)} - {"N"}
-    return any(all(label in entry.labels for entry in batch.entries) for label in labels)
 
 
 def _has_lost_link(stay: Relabelled, data: bytes, ids: Collection[str | None]) -> bool:

@@ -39,6 +39,7 @@ from p2pledger.custodian.writes.next_versions import LostVersions, NextVersion, 
 from p2pledger.health import state_keys
 from p2pledger.health.fhir.file_contents import part_ids, without_content
 from p2pledger.health.fhir.meta import with_meta
+from p2pledger.health.fhir.sensitivity import covers
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch, RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
@@ -122,7 +123,7 @@ class RecordIntake:
             context = await self._ingest_context(TakeIn(b"", (request.patient,)), [patient])
             if not context.tells_reasons:
                 raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
-            labeller = ChartLabeller(self.vault, context.judges, self._facts)
+            labeller = self._labeller(context)
             wholes = self.wholes or ChartWholes(self.vault, can_decrypt=True)
             versions = NextVersions(pid, context, labeller, wholes)
             candidates = await trio.to_thread.run_sync(_replaceable, versions, request)
@@ -172,7 +173,7 @@ class RecordIntake:
 
     async def _renew_copies(self, context: IngestContext, patient: Patient) -> None:
         if context.judges.is_narrow and context.tells_reasons:
-            copies = StayCopies(ChartLabeller(self.vault, context.judges, self._facts), self.replicas)
+            copies = StayCopies(self._labeller(context), self.replicas)
             try:
                 await copies.renew(self.ledger(), context, patient)
             except Refused as error:
@@ -213,7 +214,7 @@ class RecordIntake:
         if not self.vault.has_batch(found.batches[0]):
             check_new_documents(self.vault, patient.pid, items)
             self.misfiled.check_new({patient.pid: items})
-            judged = ChartLabeller(self.vault, context.judges, self._facts).arrival(patient.pid, items, ()).judged
+            judged = self._labeller(context).arrival(patient.pid, items, ()).judged
             labels = context.as_stored(judged).labels
             judged = LabellingResult([*labels, labels[place]], frozenset())
             found.fresh.append(prepare_part(replace(part, judged=judged), context, patient))
@@ -241,8 +242,15 @@ class RecordIntake:
         source = chart[earlier.batch_id].sources.get(earlier.index, "")
         found = _PlannedBatches([batch_id], relied_on={earlier.batch_id})
         labelled = self._labelled(replace(part, sources={0: source}), patient, context, {earlier}, found)
+        assert labelled.judged is not None
+        if not covers(labelled.judged.labels[0], held.labels):
+            kept = self._labeller(context).without_reason((chart[earlier.batch_id], held))
+            labelled = replace(labelled, judged=labelled.judged.with_labels({0: kept}))
         found.fresh.append(prepare_part(labelled, context, patient))
         return found
+
+    def _labeller(self, context: IngestContext) -> ChartLabeller:
+        return ChartLabeller(self.vault, context.judges, self._facts)
 
     def _labelled(
         self,
@@ -253,7 +261,7 @@ class RecordIntake:
         found: _PlannedBatches,
     ) -> ChartPart:
         """Return the part with its labels, and add its effect on the stored records to the plan."""
-        arrival = ChartLabeller(self.vault, context.judges, self._facts).arrival(patient.pid, part.items, replaced)
+        arrival = self._labeller(context).arrival(patient.pid, part.items, replaced)
         found.arrivals.append((patient, arrival))
         return replace(part, judged=context.as_stored(arrival.judged))
 

@@ -11,6 +11,13 @@ from p2pledger.custodian.ingest.corrections import restrictions_on
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.health.fhir.editing import editable, edited, with_links
+from p2pledger.health.fhir.kept_inheritance import (
+    dropped_parts,
+    drops_links,
+    keep_heirs,
+    keep_part,
+    with_all_passed_labels,
+)
 from p2pledger.health.fhir.kept_protection import (
     is_same_content,
     keep_labels,
@@ -20,7 +27,7 @@ from p2pledger.health.fhir.kept_protection import (
 )
 from p2pledger.health.fhir.reduced_stays import restored
 from p2pledger.health.fhir.sensitivity import SENSITIVE
-from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.fhir.spans import ExtractedResource, Resource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Code, Rejected
@@ -128,7 +135,9 @@ class NextVersions:
         keep_labels(stored, new)
         keep_visit(stored, new)
         earlier = manifest.ref(entry.index)
-        if entry.labels != ("N",):
+        if had := self._passed_labels(held, stored, new):
+            keep_heirs(stored, new)
+            self._keep_parts(stored, new, had)
             keep_sensitivity(stored, new, self._lacking(entry.labels, new, earlier))
         if earlier in self.lost:
             terms = self.lost[earlier].terms
@@ -138,6 +147,28 @@ class NextVersions:
             if self._lacking(labels, new, earlier):
                 raise Rejected(Code.E_STATE, "the latest version is lost, and its protection is not known")
         return self._finished(held, stored, new)
+
+    def _passed_labels(self, held: Stored, stored: dict[str, Any], new: dict[str, Any]) -> set[str]:
+        """Return the labels that an update could take from a record or its heirs."""
+        labels = {*held[1].labels} - {"N"}
+        if self.context.judges.is_narrow and held[1].resource_type == "Encounter":
+            whole = with_all_passed_labels(stored)
+            labels |= self._labels_of(editable(whole)) if drops_links(whole, edited(new)) else set()
+        return labels
+
+    def _keep_parts(self, stored: dict[str, Any], new: dict[str, Any], had: set[str]) -> None:
+        """Make up for the references and codes that the new version lacks, and that have brought these labels."""
+        for part in dropped_parts(stored, new):
+            if lost := had & self._labels_of(part.dropped):
+                lost -= self._labels_of(part.remaining)
+            keep_part(stored, new, part, lost)
+        before, after = self.context.judges.facts([edited(stored), edited(new)])
+        keep_sensitivity(stored, new, before.own - after.own)
+
+    def _labels_of(self, resource: Resource | None) -> set[str]:
+        if resource is None:
+            return set()
+        return {*self.labeller.arrival(self.pid, [edited({**resource})], ()).judged.by_reason[0]} - {"N"}
 
     def _lacking(self, wanted: Sequence[str], new: dict[str, Any], earlier: RecordRef) -> set[str]:
         """Return the wanted labels that a new version would not get."""

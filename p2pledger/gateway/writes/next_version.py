@@ -1,7 +1,7 @@
 """Keep an update from removing labels that its writer did not mean to remove."""
 
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.gateway.writes.stored import MALFORMED, meta_version
+from p2pledger.gateway.writes.stored import MALFORMED, WriteRequest, meta_version
 from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.kept_protection import keep_labels
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -33,6 +33,12 @@ def next_version(earlier: ExtractedResource, sent: ExtractedResource) -> Extract
     except InvalidInput as error:
         raise RequestError(MALFORMED) from error
     return sent if resource == editable(sent) else edited(resource)
+
+
+def names_no_version(request: WriteRequest, sent: ExtractedResource) -> bool:
+    """Return whether nothing shows that the writer has read the record. A condition has set its own `match` by now."""
+    has_match = request.condition is None and (request.match or "*").strip() != "*"
+    return request.method == "PUT" and not has_match and meta_version(sent) is None
 
 
 def require_whole(sent: ExtractedResource) -> None:

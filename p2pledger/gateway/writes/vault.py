@@ -39,7 +39,7 @@ from p2pledger.gateway.writes.documents import (
     copied_numbers,
     replaced_documents,
 )
-from p2pledger.gateway.writes.next_version import next_version, require_whole
+from p2pledger.gateway.writes.next_version import names_no_version, next_version, require_whole
 from p2pledger.gateway.writes.patching import patched
 from p2pledger.gateway.writes.sent_bundles import SentBundle
 from p2pledger.gateway.writes.stored import (
@@ -266,6 +266,8 @@ class VaultWriter:
         new = next_version(before, item)
         whole = with_hidden_parts(before, new)
         is_repeat = may_skip and is_same_content(as_stored(before).resource, whole.resource)
+        if earlier.record.labels and not is_repeat and names_no_version(request, item):
+            return _Update(whole, patient, version_id(earlier.record.ref), has_kept_labels=True)  # As from a source.
         return _Update(whole, patient, earlier, new is not item, is_repeat)
 
     async def _in_chart_of_version(self, query: RecordQuery, request: WriteRequest) -> RecordQuery:

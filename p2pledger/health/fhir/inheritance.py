@@ -40,7 +40,7 @@ _PASS_NOTHING = frozenset(
     {"Patient", "RelatedPerson", "Person", "Group", "Practitioner", "PractitionerRole", "Organization", "Location"}
     | {"OrganizationAffiliation", "HealthcareService", "Endpoint"}
 )
-_VISITS = frozenset({"Encounter", "EpisodeOfCare"})
+VISITS = frozenset({"Encounter", "EpisodeOfCare"})
 _MEDICINES = frozenset({"MedicationRequest", "MedicationDispense", "MedicationAdministration", "MedicationStatement"})
 _TELL_OF_THE_VISIT = frozenset(
     {"Composition", "DocumentReference", "DocumentManifest", "DiagnosticReport", "ClinicalImpression", "Communication"}
@@ -182,7 +182,7 @@ def _is_coded(concept: Any) -> bool:
 
 def without_diagnoses(item: ExtractedResource) -> ExtractedResource:
     """Return the part of a record whose labels spread in the step DIRECT. That is all of it, unless it is a visit."""
-    if item.resource_type not in _VISITS:
+    if item.resource_type not in VISITS:
         return item
     rest = {name: value for name, value in item.resource.items() if name not in _ABOUT_THE_DIAGNOSIS}
     if isinstance(inside := rest.get("contained"), list):
@@ -208,9 +208,9 @@ def steps_from_target(target: str, heir: RecordLinks, *, is_wide: bool) -> tuple
     """Return the steps in which a record inherits from a record of the type `target` that it refers to."""
     if target in _PASS_NOTHING:
         return (Step.DIRECT,) if _is_ward(target, heir.kind) else ()
-    if heir.kind in _VISITS and target not in _VISITS:
+    if heir.kind in VISITS and target not in VISITS:
         return (Step.DIAGNOSIS,)
-    is_exempt = (heir.is_ordinary_care and not is_wide) or (target in _VISITS and heir.kind not in _TELL_OF_THE_VISIT)
+    is_exempt = (heir.is_ordinary_care and not is_wide) or (target in VISITS and heir.kind not in _TELL_OF_THE_VISIT)
     return (Step.DIRECT,) if is_exempt else (Step.DIRECT, Step.DIAGNOSIS)
 
 
@@ -234,7 +234,7 @@ def sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
     copies the visit from the order, and its result must be stored even if that visit is unknown or hidden.
     """
     found = {one for one in RecordLinks.of(item).references if one[0] not in _PASS_NOTHING}
-    return frozenset(one for one in found if one[0] not in _VISITS or item.resource_type in _TELL_OF_THE_VISIT)
+    return frozenset(one for one in found if one[0] not in VISITS or item.resource_type in _TELL_OF_THE_VISIT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -338,7 +338,7 @@ class LabelGraph:
         for source, kind, found in self._earlier_targets(earlier, identified):
             steps = steps_from_target(kind, records[source], is_wide=self._is_wide)
             # Stored labels do not say in which step they came. Those of a visit count as its diagnoses.
-            if kind not in _VISITS and Step.DIRECT in steps:
+            if kind not in VISITS and Step.DIRECT in steps:
                 first[source].update(found)
             elif Step.DIAGNOSIS in steps:
                 later[source].update(found)
@@ -384,9 +384,14 @@ class LabelGraph:
                     yield from ((source, *x) for x in known if kind in (None, x[0]) and x[0] not in _PASS_NOTHING)
 
 
+def passes_labels(kind: str) -> bool:
+    """Return False for people and places, from which the records that name them inherit nothing."""
+    return kind not in _PASS_NOTHING
+
+
 def may_be_reason(kind: str) -> bool:
     """Return whether a visit's reference to a record of this type can tell what the visit was about."""
-    return kind not in _PASS_NOTHING and kind not in _VISITS
+    return kind not in _PASS_NOTHING and kind not in VISITS
 
 
 def spread_to_heirs(labels: list[set[T]], heirs: Mapping[int, Sequence[int]]) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.health.fhir.compartments import class_of
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
-from p2pledger.health.fhir.inheritance import links_in
+from p2pledger.health.fhir.inheritance import VISITS, links_in
 from p2pledger.health.fhir.origins import author_references, visit_references
 from p2pledger.health.fhir.resources import objects_in
 from p2pledger.health.fhir.sensitivity import LABELS, coding_of, explicit_marks, marks
@@ -18,11 +18,6 @@ from p2pledger.health.fhir.spans import Resource
 from p2pledger.health.fhir.ties import tying_elements
 from p2pledger.primitives.errors import InvalidInput, Rejected
 
-_VISITS = ("Encounter", "EpisodeOfCare")
-_KIND_OF_VISIT = (
-    *("type", "serviceType", "serviceProvider", "location", "episodeOfCare", "basedOn", "appointment"),
-    *("reasonCode", "reasonReference", "diagnosis", "hospitalization", "contained"),
-)
 _LINKS = (
     *("diagnosis", "reasonReference", "appointment", "basedOn", "request", "result", "hasMember", "specimen"),
     *("imagingStudy", "media", "relatesTo"),
@@ -59,12 +54,12 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
     if before and any(_overlap(before, one) and not _overlap(after, one) for one in restricted.periods):
         codes.append(f"{before[0]}-{before[1]}")
     _keep_tags(new, codes)
-    if restricted.by_class and _changes_class(stored, new) and (kept := _listed(stored, "category")):
-        new["category"] = [*kept, *(one for one in _listed(new, "category") if one not in kept)]  # The first counts.
+    if restricted.by_class and _changes_class(stored, new) and (kept := listed(stored, "category")):
+        new["category"] = [*kept, *(one for one in listed(new, "category") if one not in kept)]  # The first counts.
     if restricted.by_visit or restricted.by_record or VISIT in codes:
         for name in _links(stored):
             if isinstance(stored.get(name), list):
-                _keep(new, name, _dropped_links(stored, new, name))
+                keep_values(new, name, _dropped_links(stored, new, name))
             elif _dropped_links(stored, new, name):
                 _keep_omitted(stored, new, [name])
 
@@ -111,7 +106,7 @@ def _dropped_links(stored: Resource, new: Resource, name: str) -> list[Any]:
         return {one for one in found if not one.startswith("#")}  # A contained record goes with its link.
 
     kept = targets_in(new.get(name))
-    return [one for one in _listed(stored, name) if not targets_in(one) <= kept]
+    return [one for one in listed(stored, name) if not targets_in(one) <= kept]
 
 
 def _targets(references: Iterable[Mapping[str, Any]]) -> set[str]:
@@ -131,9 +126,9 @@ def _overlap(months: tuple[int, int] | None, period: tuple[int, int]) -> bool:
 
 def keep_labels(stored: Resource, new: dict[str, Any]) -> None:
     """Add the security labels of the stored version. Raises InvalidInput."""
-    _keep_in_meta(new, "security", _listed(stored.get("meta"), "security"))
-    _keep_in_meta(new, "tag", filter(marks, _listed(stored.get("meta"), "tag")))
-    _keep(new, "securityLabel", (one for one in _listed(stored, "securityLabel") if marks({"securityLabel": one})))
+    _keep_in_meta(new, "security", listed(stored.get("meta"), "security"))
+    _keep_in_meta(new, "tag", filter(marks, listed(stored.get("meta"), "tag")))
+    keep_values(new, "securityLabel", (one for one in listed(stored, "securityLabel") if marks({"securityLabel": one})))
     if _strictness(stored) > _strictness(new):
         new["confidentiality"] = stored["confidentiality"]
     # Any other label is on a part of the record, such as a contained resource, which the new version may not have.
@@ -147,26 +142,23 @@ def keep_visit(stored: Resource, new: dict[str, Any]) -> None:
     kind = stored["resourceType"]
     if kind != "DocumentReference":
         _keep_omitted(stored, new, ("partOf",) if kind == "Encounter" else ("encounter", "context"))
-    elif _listed(stored.get("context"), "encounter") and isinstance(new.setdefault("context", {}), dict):
+    elif listed(stored.get("context"), "encounter") and isinstance(new.setdefault("context", {}), dict):
         _keep_omitted(stored["context"], new["context"], ("encounter",))
 
 
 def keep_sensitivity(stored: Resource, new: dict[str, Any], lost: Collection[str]) -> None:
-    """Make up for the labels that only the stored version has by its codes and references. Raises InvalidInput.
+    """Add the labels that only the stored version has by its codes and references. Raises InvalidInput.
 
-    A visit keeps the elements that the new version omits. A security label would hide all of its care, and would keep
-    a patient who has left psychiatry off her new ward's list.
+    A visit gets none, and keeps its elements instead (`kept_inheritance`). A security label would hide all of its care,
+    and would keep a patient who has left psychiatry off her new ward's list.
     """
-    labels = [one for one in LABELS.values() if one in lost and one != "N"]
-    if stored["resourceType"] not in _VISITS:
-        _keep_in_meta(new, "security", map(coding_of, labels))
-    elif labels:
-        _keep_omitted(stored, new, _KIND_OF_VISIT)
+    if stored["resourceType"] not in VISITS:
+        _keep_in_meta(new, "security", (coding_of(one) for one in LABELS.values() if one in lost and one != "N"))
 
 
 def is_same_content(stored: Resource, new: Resource) -> bool:
     """Return whether a new version would change nothing but what a server sets by itself."""
-    ignored = {"versionId", "lastUpdated", *(() if _listed(new.get("meta"), "source") else ["source"])}
+    ignored = {"versionId", "lastUpdated", *(() if listed(new.get("meta"), "source") else ["source"])}
 
     def content(resource: Resource) -> Resource:
         meta = resource.get("meta", {})
@@ -183,16 +175,18 @@ def _keep_in_meta(resource: dict[str, Any], name: str, labels: Iterable[Any]) ->
     if wanted := [*labels]:
         if not isinstance(resource.setdefault("meta", {}), dict):
             raise InvalidInput("the record's meta is not an object")
-        _keep(resource["meta"], name, wanted)
+        keep_values(resource["meta"], name, wanted)
 
 
-def _keep(parent: dict[str, Any], name: str, labels: Iterable[Any]) -> None:
-    present = _listed(parent, name)
-    if missing := [one for one in labels if one not in present]:
+def keep_values(parent: dict[str, Any], name: str, values: Iterable[Any]) -> None:
+    """Append the values that a list lacks."""
+    present = listed(parent, name)
+    if missing := [one for one in values if one not in present]:
         parent[name] = present + missing
 
 
-def _listed(parent: object, name: str) -> list[Any]:
+def listed(parent: object, name: str) -> list[Any]:
+    """Return the values of an element, whether it has none, one or a list of them."""
     value = parent.get(name) if isinstance(parent, dict) else None
     return [one for one in (value if isinstance(value, list) else [value]) if one is not None]
 

@@ -51,7 +51,19 @@ def generate(random: Random, seed: int) -> Stage:
             stage.ask(writer, *messages["ann"].needing_lookups())
     stage.do(steps.Fail(None), steps.Suspend(PROGRAM.subject), A_SECOND)
     stage.ask(PROGRAM, sound[0], messages["ann"].correction())
+    stage.ask(DOCTOR, *_without_heirs(stage))
     return stage
+
+
+def _without_heirs(stage: Stage) -> Iterator[Message]:
+    """Yield updates of sensitive records that no longer name a record which inherits their label."""
+    for kind, element, heir_kind in (
+        ("DiagnosticReport", "result", "Observation"),
+        ("Observation", "basedOn", "ServiceRequest"),
+    ):
+        heir = stage.add(heir_kind, "ann")
+        old = stage.add(kind, "ann", "PSY", Link(element, heir.name))
+        yield put(old, sent=replace(old, links=()), keeps=(heir.name,))
 
 
 def _enveloped(stage: Stage, message: Message) -> Message:
@@ -114,7 +126,7 @@ class _Messages:
 
     def needing_lookups(self) -> Iterator[Message]:
         yield from repeats(self._plain)
-        yield put(self._heir, sent=replace(self._heir, links=()), source_keeps=('"PSY"',))
+        yield put(self._heir, sent=replace(self._heir, links=()), keeps=('"PSY"',))
         yield delete(self._heir, "a deletion that exposes others")
 
     def _post(self, *links: Link, **more: object) -> Message:
@@ -141,11 +153,11 @@ class _Messages:
         yield put(labelled, {"meta": {"versionId": "7"}}, keeps=label, headers=FIRST)
         yield replace(put(labelled, keeps=label), target=f"Observation?{numbered(labelled)}")
         yield put(labelled, {"meta": {"versionId": "1"}}, source_keeps=label)
-        yield put(self._coded, sent=replace(self._coded, label=None), source_keeps=('"HIV"',))
-        yield put(self._heir, sent=replace(self._heir, links=()), source_keeps=label)
+        yield put(self._coded, sent=replace(self._coded, label=None), keeps=('"HIV"',))
+        yield put(self._heir, sent=replace(self._heir, links=()), keeps=label)
         yield put(plain, sent=replace(plain, links=()), source_keeps=(self._stay.name,))
         yield put(plain, sent=replace(plain, links=(*plain.links, Link("focus", labelled.name))))
-        yield put(self._stay, {"text": None}, replace(self._stay, links=()), source_keeps=(self._reason.name,))
+        yield put(self._stay, {"text": None}, replace(self._stay, links=()), keeps=(self._reason.name,))
         yield patch(labelled, keeps=label)
         yield patch(labelled, {"op": "remove", "path": "/meta/security"}, source_keeps=label)
         yield patch(labelled, {"op": "test", "path": "/status", "value": "final"}, reads=True)

@@ -33,7 +33,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     elif isinstance(exchange.query, queries.Subscriptions):
         yield from _subscriptions(exchange)
     else:
-        yield from _names(exchange)
+        yield from _names(judge, exchange)
         yield from _totals(judge, exchange)
         yield from _statuses(judge, exchange)
 
@@ -62,11 +62,14 @@ def _diagnoses(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
                 yield _finding("a stay tells of its diagnosis", exchange, told)
 
 
-def _names(exchange: Exchange) -> Iterator[Finding]:
+def _names(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """An id or number may be in an answer only if the request has it, or a shown record has it or refers to it."""
     asked = [reply.request for one in (exchange, exchange.origin) if one for reply in one.replies]
     shown = [*exchange.shown, *filter(None, [exchange.written])]
     known = {*_NAME.findall(" ".join([*asked, *(name for one in shown for name in (one.name, *one.targets()))]))}
+    if isinstance(exchange.query, queries.Message):  # The record that is read back has the references that it keeps.
+        kept = (one for one in exchange.query.keeps if not _is_hidden(judge, exchange, one))
+        known.update(_NAME.findall(" ".join(kept)))
     named = {*_NAME.findall(exchange.text)} - known
     if exchange.status == 200 and isinstance(exchange.query, queries.Create):
         return  # The Location names the record that If-None-Exist has found, whose number the request has.

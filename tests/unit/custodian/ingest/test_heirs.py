@@ -84,6 +84,18 @@ async def test_a_bundles_label_is_passed_on_and_a_corrected_diagnosis_is_not(hou
     assert hidden(house) - {"delirium"} == {"stay", "other", "clinic", "result"}
 
 
+async def test_a_corrected_record_keeps_what_it_has_inherited_until_it_is_relabelled(house: House) -> None:
+    bundled, clinic = record("Observation", "bundled"), record("Encounter", "clinic")
+    await house.take(RESULT, REPORT)
+    await house.take(bundled, clinic, bundle={"meta": PSY})
+    for status in ("amended", "corrected"):
+        await house.take(REPORT | {"result": [], "status": status})
+        await house.take(*(one | {"status": status} for one in (RESULT, bundled, clinic)))
+        assert hidden(house) == {"report", "result", "bundled", "clinic"}
+    less = relabelled(house.vault, PID, LabellingPolicy(), tells_reasons=True, also_less=True)
+    assert {one.entry.resource_id for one in less} == {"result", "bundled", "clinic"}
+
+
 @pytest.mark.parametrize(("commits", "meanwhile"), [(0, set()), (1, {"result"})])
 async def test_an_interruption_never_leaves_a_report_without_its_heirs(
     house: House, monkeypatch: pytest.MonkeyPatch, commits: int, meanwhile: set[str]

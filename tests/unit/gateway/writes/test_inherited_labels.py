@@ -1,0 +1,228 @@
+"""No update takes a label from the records that inherit it (docs/reference/fhir-writes.md, "What an update keeps")."""
+
+import json
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
+from p2pledger.wallet.consents import Scope
+from tests.support.health.world import PID
+from tests.unit.gateway.disclosure.test_upstream_consents import to
+from tests.unit.gateway.labels.test_belonging import diagnoses, number, record, shown
+from tests.unit.gateway.labels.test_stays import icd
+from tests.unit.gateway.place import Place, place_in
+from tests.unit.gateway.sources.test_overlay import HIV
+from tests.unit.gateway.vaults import ANN, VaultPlace, vault_place
+from tests.unit.gateway.writes.test_everyday_writes import AMEND, stored
+from tests.unit.gateway.writes.test_feeds import program
+from tests.unit.gateway.writes.test_overlay_write import bundle, send
+
+pytestmark = pytest.mark.slow
+Resource = dict[str, Any]
+PSYCHIATRY, STAY = {"serviceType": {"text": "Psychiatry"}}, {"class": {"code": "IMP"}}
+
+
+@dataclass(frozen=True)
+class Case:
+    """A record, the elements that its update replaces or leaves out, and a record that must stay hidden."""
+
+    before: Resource
+    change: Resource
+    heir: Resource
+    others: Sequence[Resource] = ()
+
+    @property
+    def path(self) -> str:
+        return f"{self.before['resourceType']}/{self.before['id']}"
+
+    @property
+    def after(self) -> Resource:
+        """The update of a writer who knows nothing of security labels."""
+        return {name: one for name, one in (self.before | self.change | {"meta": None}).items() if one is not None}
+
+
+def letter(name: str, visit: Resource) -> Resource:
+    return record(f"DocumentReference/{name}", context={"encounter": [visit]})
+
+
+CASES = [
+    Case(  # A report no longer lists its result.
+        record("DiagnosticReport/a", result=[to("Observation/a-heir")], **HIV),
+        {"result": None},
+        record("Observation/a-heir"),
+    ),
+    Case(  # A panel lists another member.
+        record("Observation/b", hasMember=[to("Observation/b-heir")], **HIV),
+        {"hasMember": [{"display": "pending"}]},
+        record("Observation/b-heir"),
+    ),
+    Case(  # An order gets another number.
+        record("ServiceRequest/c", identifier=[number("c")], **HIV),
+        {"identifier": [number("c2")]},
+        record("Observation/c-heir", basedOn=[{"identifier": number("c")}]),
+    ),
+    Case(  # A result no longer names its order.
+        record("Observation/d", basedOn=[to("ServiceRequest/d-heir")], **HIV),
+        {"basedOn": None},
+        record("ServiceRequest/d-heir"),
+    ),
+    Case(  # A result names another specimen.
+        record("Observation/e", specimen=to("Specimen/e-heir"), **HIV),
+        {"specimen": {"display": "blood"}},
+        record("Specimen/e-heir"),
+    ),
+    Case(  # A stay leaves out its service, and still has a diagnosis with the same label.
+        record("Encounter/f", reasonCode=[{"text": "Psychiatry"}], **PSYCHIATRY, **STAY),
+        {"serviceType": None},
+        record("Observation/f-heir", encounter=to("Encounter/f")),
+    ),
+    Case(  # A stay lists only the reason that its sender knows.
+        record("Encounter/g", reasonCode=[icd("K35.8"), icd("F10.2")], **STAY),
+        {"reasonCode": [icd("K35.2")]},
+        letter("g-heir", to("Encounter/g")),
+    ),
+    Case(  # The same with a diagnosis.
+        record("Encounter/h", diagnosis=diagnoses("h-delirium"), **STAY),
+        {"diagnosis": diagnoses("h-appendix")},
+        letter("h-heir", to("Encounter/h")),
+        [record("Condition/h-delirium", code=icd("F05.9")), record("Condition/h-appendix", code=icd("K35.8"))],
+    ),
+    Case(  # A stay loses the number by which its diagnosis names it.
+        record("Encounter/i", identifier=[number("i")], **STAY),
+        {"identifier": None},
+        letter("i-heir", to("Encounter/i")),
+        [record("Condition/i-delirium", code=icd("F05.9"), encounter={"identifier": number("i")})],
+    ),
+    Case(  # A diagnosis names the latest visit.
+        record("Condition/j", code=icd("F32.9"), encounter=to("Encounter/j-first")),
+        {"encounter": to("Encounter/j-second")},
+        letter("j-heir", to("Encounter/j-first")),
+        [record("Encounter/j-first"), record("Encounter/j-second")],
+    ),
+    Case(  # An order leaves out its reason. It still has that label from its visit, but not for its results.
+        record("ServiceRequest/k", encounter=to("Encounter/k-visit"), reasonReference=[to("Condition/k-reason")]),
+        {"reasonReference": None},
+        record("Observation/k-heir", basedOn=[to("ServiceRequest/k")]),
+        [
+            record("Encounter/k-visit"),
+            record("Condition/k-reason", code=icd("F32.9"), encounter=to("Encounter/k-visit")),
+        ],
+    ),
+    Case(  # An order loses its code. It still has that label from one result, but not for the others.
+        record("ServiceRequest/l", code=icd("B20")),
+        {"code": {"text": "Blood count"}},
+        record("Observation/l-heir", basedOn=[to("ServiceRequest/l")]),
+        [record("Observation/l-load", code=icd("B20"), basedOn=[to("ServiceRequest/l")])],
+    ),
+    Case(  # A result leaves out its order.
+        record("Observation/m", basedOn=[to("ServiceRequest/m-order")]),
+        {"basedOn": None},
+        record("Observation/m-heir", derivedFrom=[to("Observation/m")]),
+        [record("ServiceRequest/m-order", **HIV)],
+    ),
+    Case(  # A visit names another programme.
+        record("Encounter/n", episodeOfCare=[to("EpisodeOfCare/n-first")]),
+        {"episodeOfCare": [to("EpisodeOfCare/n-second")]},
+        record("Observation/n-heir", encounter=to("Encounter/n")),
+        [record("EpisodeOfCare/n-first", **HIV), record("EpisodeOfCare/n-second")],
+    ),
+]
+HEIRS_TYPES = "Patient/ann/$everything?_count=200&_type=Observation,ServiceRequest,Specimen,DocumentReference"
+POTASSIUM = record("Observation/potassium")
+
+
+def fill(place: Place, *resources: Resource) -> None:
+    for one in resources:
+        place.behind.put(one | {"meta": one.get("meta", {}) | {"versionId": "1"}})
+
+
+@pytest.fixture(params=["standard", "narrow"])
+async def ward(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Place]:
+    (tmp_path / "gateway").mkdir(0o700)
+    if request.param == "narrow":
+        (tmp_path / "gateway" / DEFAULTS).write_bytes(NEW_DEFAULTS)
+    async with place_in(tmp_path) as place:
+        place.patient("ann")
+        fill(place, POTASSIUM, *(one for case in CASES for one in (case.before, case.heir, *case.others)))
+        place.consent("ann")
+        yield place
+
+
+async def test_a_sources_update_exposes_no_heir_and_its_repetition_changes_nothing(ward: Place) -> None:
+    feed = program(ward)
+    assert shown(await ward.get(HEIRS_TYPES)) == {"potassium"}
+    versions = []
+    for _ in range(2):
+        sent = bundle(*(("PUT", one.path, one.after) for one in CASES))
+        assert (answer := await send(ward, "POST", "", sent, **feed)).is_success, answer.text
+        assert shown(await ward.get(HEIRS_TYPES)) == {"potassium"}
+        versions.append([stored(ward, one.path) for one in CASES])
+    for first, second in zip(*versions, strict=True):
+        assert first | {"meta": first["meta"].get("security")} == second | {"meta": second["meta"].get("security")}
+    assert stored(ward, "Encounter/g")["reasonCode"] == [icd("K35.2"), icd("F10.2")]
+
+
+async def test_nor_does_that_of_another_writer_who_names_no_version(ward: Place) -> None:
+    ward.consent("ann", scope=Scope(labels=None), purposes=["HOPERAT"])
+    for one in CASES:
+        answer = await send(ward, "PUT", one.path, one.after, **{"Purpose-Of-Use": "HOPERAT"})
+        assert answer.is_success, (one.path, answer.text)
+    assert shown(await ward.get(HEIRS_TYPES)) == {"potassium"}
+
+
+async def test_only_a_writer_who_has_read_a_sensitive_link_removes_it(ward: Place) -> None:
+    """Under the narrow rule the doctor gets the stay, and cannot know what its number protects."""
+    await send(ward, "PATCH", "Encounter/i", [{"op": "remove", "path": "/identifier"}])
+    ward.consent("ann", scope=Scope(labels=None), purposes=["HOPERAT"])
+    removal = [{"op": "remove", "path": "/result"}]
+    assert (await send(ward, "PATCH", "DiagnosticReport/a", removal, **{"Purpose-Of-Use": "HOPERAT"})).is_success
+    assert shown(await ward.get(HEIRS_TYPES)) == {"potassium", "a-heir"}
+
+
+async def test_an_ordinary_record_is_stored_as_it_was_sent(place: Place) -> None:
+    place.patient("ann")
+    report = record("DiagnosticReport/r", identifier=[number("r")], result=[to("Observation/potassium")])
+    fill(place, POTASSIUM, report, record("Encounter/stay", identifier=[number("v")], reasonCode=[icd("K35.8")]))
+    for name in ("DiagnosticReport/r", "Encounter/stay"):
+        assert (await send(place, "PUT", name, record(name), **program(place))).is_success
+        assert stored(place, name) | {"meta": None} == record(name, meta=None)
+
+
+async def heirs_in(vault: VaultPlace) -> set[str]:
+    vault.hospital.ward.chain.tick()
+    return shown(await vault.ask("GET", HEIRS_TYPES))
+
+
+@pytest.mark.parametrize("rule", ["standard", "narrow"])
+async def test_in_a_vault_an_heir_that_arrives_after_the_update_is_hidden_too(tmp_path: Path, rule: str) -> None:
+    if rule == "narrow":
+        (tmp_path / DEFAULTS).write_bytes(NEW_DEFAULTS)
+    async with vault_place(tmp_path, 4, sample=False) as vault:
+        vault.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        await vault.take(POTASSIUM, *(one for case in CASES for one in (case.before, *case.others)))
+        for case in CASES:
+            first, again = [await vault.ask("PUT", case.path, case.after, "feed", "system/*.cu") for _ in range(2)]
+            assert (first.status_code, first.headers["etag"]) == (200, again.headers["etag"]), case.path
+        await vault.take(*(one.heir for one in CASES))
+        assert await heirs_in(vault) == {"potassium"}
+
+
+async def test_an_edit_in_a_vault_removes_only_the_labels_whose_reason_it_removes(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as vault:
+        labelled = {"resourceType": "Bundle", "type": "collection", **HIV}
+        labelled["entry"] = [{"resource": record("Observation/bundled", status="final", code={"text": "Sodium"})}]
+        await vault.custodian.take_in(json.dumps(labelled).encode(), [ANN])
+        misfiled = record("Observation/misfiled", encounter=to("Encounter/clinic"))
+        await vault.take(record("Encounter/clinic", **HIV), misfiled)
+        chain, as_keeper = vault.hospital.ward.chain, {"Purpose-Of-Use": "HOPERAT"}
+        everything = {"compartments": None, "labels": None, "actor_commits": (), "purposes": ("HOPERAT",)}
+        assert not chain.grant(consent_id=b"a" * 16, pid=PID, **everything)
+        chain.tick()
+        for name, patch in (("bundled", AMEND), ("misfiled", [{"op": "remove", "path": "/encounter"}])):
+            answer = await vault.ask("PATCH", f"Observation/{name}?patient=ann", patch, **as_keeper)
+            assert answer.status_code == 200, answer.text
+        assert await heirs_in(vault) == {"misfiled"}
