@@ -11,6 +11,8 @@ from p2pledger.custodian.ingest.context import ingest_context
 from p2pledger.custodian.ingest.deposits import Deposited, demand_enough, deposit, undeposited, with_one_time_secrets
 from p2pledger.custodian.ingest.label_files import open_labels
 from p2pledger.custodian.ingest.seal import IngestContext
+from p2pledger.custodian.patients.enrolment import PatientRegistry
+from p2pledger.custodian.service.database import open_tables
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.vault import Progress, Vault
@@ -31,7 +33,7 @@ def origin_of(
     """Return the keys and labelling rules for an ingest, and the given patients as they are registered on the chain."""
     reject_both_modes(one_time, without_release)
     custodian = connection.organisation()
-    judges = open_labels(connection.home()).policy()
+    judges, tables = open_labels(connection.home()).policy(), open_tables(connection.home(), custodian.custodian)
 
     async def known(ledger: LedgerClient) -> tuple[IngestContext, dict[str, Patient]]:
         capsules = None if without_release else await (one_time_of if one_time else capsules_of)(ledger)
@@ -40,6 +42,8 @@ def origin_of(
                 "E_KEY_EPOCH: there is no threshold key yet, so no reader could ever decrypt these records. Wait for "
                 "the validators' key ceremony, or use --one-time or --without-release"
             )
+        registry = PatientRegistry(tables, lambda: ledger, custodian.custodian)
+        await registry.sender.enrol(await registry.waiting([pid for pid, _ in given.values()]))  # Just admitted.
         people = {name: await patient_of(ledger, pid, box) for name, (pid, box) in given.items()}
         return await ingest_context(ledger, vault, custodian.custodian, judges, people.values(), capsules), people
 

@@ -274,6 +274,24 @@ class PatientRegistry:
 
     # Telling the chain
 
+    async def send_enrolments(self, pids: Sequence[bytes]) -> None:
+        """Send these patients' queued enrolments now, for a request that needs them on the chain."""
+        if waiting := await self.waiting(pids):
+            with suppress(StoreError):  # The chain has them then, and sending them again is harmless.
+                await self._try_sending(waiting, [], WAIT_S)
+
+    async def require_confirmed_merges(self, pid: bytes) -> None:
+        """Send a patient's queued merges and separations. Raises Unavailable unless the chain then has them all."""
+
+        def unconfirmed(patients: EnrolmentRows) -> list[bytes]:
+            pairs = (pair for one in (pid, *patients.merges.group(pid)) for pair in patients.merges.unsent(one))
+            return [one for pair in pairs for one in (pair.first, pair.second)]
+
+        if self.sender.has_enrolment and (pids := await self.read(unconfirmed)):
+            await self._try_sending(await self.waiting(pids), pids, WAIT_S)
+            if await self.read(unconfirmed):
+                raise Unavailable("the chain has yet to confirm a merge or separation of this patient; try later")
+
     async def send_always(self) -> None:
         """Keep sending what the chain has not confirmed yet, until cancelled."""
 

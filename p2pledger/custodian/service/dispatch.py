@@ -506,6 +506,7 @@ class CustodianDispatcher:
             case ListAllowed():
                 return await self._lists.allowed(reader, request)
             case ListChanged():
+                await self.patients.send_enrolments([request.question.pid])  # The reader's access comes next.
                 return await self._lists.changed(reader, request, colleague)
             case ListVersions():
                 return await self._lists.versions(reader, request, colleague)
@@ -533,10 +534,13 @@ class CustodianDispatcher:
     ) -> TakenReply:
         match request:
             case TakeIn():
+                await self.patients.send_enrolments([pid for _, pid in request.patients])
                 return await self._intake.take(request)
             case TakeFilePart():
+                await self.patients.send_enrolments([pid for _, pid in request.records.patients])
                 return await self._intake.part(request)
             case FindNumbered():
+                await self.patients.require_confirmed_merges(request.pid)  # They decide which charts are searched.
                 return await find_numbered(self._intake, self.filters.elements, request)
             case _:
                 return await self._intake.revise(request)

@@ -31,6 +31,7 @@ from p2pledger.custodian.ingest.seal import (
 )
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.ingest.stay_copies import StayCopies
+from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
 from p2pledger.custodian.patients.index import PeopleTable, Person, identifiers_in
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.writes.intake_checks import check_new_documents, check_revised_document
@@ -274,11 +275,17 @@ class RecordIntake:
             _log.warning("relabelling_incomplete", withheld=heirs.withheld, unreadable=len(heirs.unreadable))
 
     async def _patient(self, pid: bytes) -> Patient:
-        """Look up a patient on our own node. Raises Rejected(E_NOT_FOUND)."""
+        """Look up a patient on our own node. Raises Rejected(E_NOT_FOUND), or Unavailable if she is too new."""
         identity = await self.ledger().identity(pid)
+        if identity is None and await trio.to_thread.run_sync(self._was_enrolled_here, pid):
+            raise Unavailable("our node does not have this patient's enrolment yet; try later")
         if identity is None or identity.kind != "patient":
             raise Rejected(Code.E_NOT_FOUND, f"there is no patient {pid.hex()}")
         return Patient(pid, identity.box)
+
+    def _was_enrolled_here(self, pid: bytes) -> bool:
+        with self.people.tables.reading() as rows:
+            return EnrolmentRows(rows, self.custodian).was_enrolled_here(pid)
 
     async def _ingest_context(self, request: TakeIn, patients: Sequence[Patient]) -> IngestContext:
         ledger = self.ledger()
