@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _CLERK = click.option(
     "--clerk", required=True, metavar="SUBJECT", help="Who has checked this, as the staff list names them."
 )
-_COLUMNS = ["pid", "origin", "restrictions", "height", "in the vault"]
+_COLUMNS = ["pid", "origin", "restrictions", "height", "in the vault", "merged with"]
 
 
 @click.command()
@@ -33,10 +33,16 @@ def missing(options: DeskOptions) -> None:
     Example:
       p2pledger patient missing
     """
+    from p2pledger.custodian.backup.restore_losses import tables_of
+    from p2pledger.custodian.patients.directory import PatientDirectory
+    from p2pledger.custodian.patients.enrolment_hold import merged_among
     from p2pledger.custodian.patients.index import identifiers_in
     from p2pledger.custodian.patients.patient_resource import patient_resource
 
     patients, vault = _missing(options), home_vault(options.connection, options.connection.home())
+    tables = tables_of(options.connection.home())
+    merged = merged_among(tables, patients)
+    directory = PatientDirectory(tables, options.connection.organisation().custodian)
     rows = [
         {
             "pid": one.pid,
@@ -46,12 +52,16 @@ def missing(options: DeskOptions) -> None:
             "in the vault": [
                 "|".join(name) for name in identifiers_in([patient_resource(vault, vault.chart(one.pid))])
             ],
+            "merged with": sorted(directory.references(merged[one.pid]).values()) if one.pid in merged else [],
         }
         for one in patients
     ]
     options.connection.session.show_all(rows, _COLUMNS)
     if not all(one.has_wallet for one in patients):
-        say("To find the enrolled patients again, run 'p2pledger gateway enrol', and replay the ADT messages.")
+        say(
+            "To find the enrolled patients again, replay the ADT messages, and in overlay mode run 'p2pledger gateway "
+            "enrol'."
+        )
     if any(one.has_wallet for one in patients):
         say(
             "For patients with wallets, run 'p2pledger identity import-identifiers' again, or 'p2pledger patient enrol "
@@ -97,7 +107,9 @@ def enrol(options: DeskOptions, who: str, pid: bytes | None, clerk: str) -> None
 
 @click.command()
 @click.argument("pids", metavar="[PID]...", nargs=-1, type=Hex(16))
-@click.option("--all", "is_all", is_flag=True, help="All missing patients, except those who have restrictions.")
+@click.option(
+    "--all", "is_all", is_flag=True, help="All missing patients, except those who are merged or have restrictions."
+)
 @_CLERK
 @with_desk
 def dismiss(options: DeskOptions, pids: tuple[bytes, ...], is_all: bool, clerk: str) -> None:
@@ -110,21 +122,23 @@ def dismiss(options: DeskOptions, pids: tuple[bytes, ...], is_all: bool, clerk: 
       p2pledger patient dismiss 5f0c9a1e7b3d42c8a6e1f09d3b7c2a54 --clerk m.rossi
     """
     from p2pledger.custodian.backup.restore_losses import tables_of
-    from p2pledger.custodian.patients.enrolment_hold import HoldRows
+    from p2pledger.custodian.patients.enrolment_hold import HoldRows, merged_among
 
     if is_all == bool(pids):
         raise InvalidInput("give either the pids from 'p2pledger patient missing', or --all")
     _require_listed(options, clerk)
-    patients = _missing(options)
-    chosen = [*dict.fromkeys(pids)] or [one.pid for one in patients if not one.has_restrictions]
-    with tables_of(options.connection.home()).transaction() as rows:
+    patients, tables = _missing(options), tables_of(options.connection.home())
+    merged = merged_among(tables, patients)
+    chosen = [*dict.fromkeys(pids)] or [x.pid for x in patients if not x.has_restrictions and x.pid not in merged]
+    with tables.transaction() as rows:
         HoldRows(rows).dismiss(chosen, clerk)
     left = len(patients) - len(chosen)
     options.connection.session.show({"dismissed": len(chosen), "still missing": left})
     if not left:
         say("new patients are enrolled again")
     elif is_all:
-        say(f"{counted(left, 'patient has', 'patients have')} restrictions; identify each, or dismiss her by pid")
+        have = counted(left, "patient has", "patients have")
+        say(f"{have} restrictions or a merged chart; identify each, or dismiss her by pid")
         raise click.exceptions.Exit(1)
 
 

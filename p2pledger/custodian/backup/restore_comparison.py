@@ -28,7 +28,7 @@ from p2pledger.custodian.staff.account_marks import AccountMarks
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import load_all
 from p2pledger.health.enrolment.contracts import CUSTODIAL
-from p2pledger.health.enrolment.status import status_of
+from p2pledger.health.enrolment.status import decode_entry, status_of
 from p2pledger.health.identity.credentials import Credential, credentials_of
 from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.home.home import Home
@@ -144,7 +144,8 @@ class Comparison:
         with self.tables.reading() as rows:
             candidates = self._patients() if is_restored or is_blank else ()
             missing = [one for one in candidates if self._is_missing(rows, one, systems)]
-        merges = self._merges() if is_restored else {}
+        since = last if mark is None or mark == UNKNOWN_AGE else mark
+        merges, separated = (self._merges(), [*self._separations(since.height)]) if is_restored else ({}, [])
         credentials = self._credentials() if is_restored or is_blank else []
         with self.tables.transaction() as rows:
             if (rows.backup_mark(), self._last(rows)) != (mark, last):
@@ -154,9 +155,11 @@ class Comparison:
             self._note_missing(rows, [one for one in kept if self._is_missing(rows, one, systems)])
             AccountMarks(self.tables.keys).note_undone(rows, credentials)
             if is_restored:
+                for pair in separated:
+                    MergeRows(rows).keep_apart(*pair)
                 for pid, direct in merges.items():
                     MergeRows(rows).adopt(pid, direct)
-                rows.put(RESTORES, Restore(*(last if mark is None or mark == UNKNOWN_AGE else mark), *now).row())
+                rows.put(RESTORES, Restore(*since, *now).row())
                 rows.remove_backup_mark()
             rows.put(_COMPARED, {self.chain: encode(tuple(now))})
 
@@ -208,6 +211,15 @@ class Comparison:
         stored = {pid for pid, _ in self.tables.all(MERGES)}
         found = ((one.did, status_of(one.did, self.state).direct) for one in self._patients())
         return {pid: direct for pid, direct in found if direct or pid in stored}
+
+    def _separations(self, after: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the pairs that the chain has separated after a height, and has not merged again."""
+        for pid in (one.did for one in self._patients()):
+            status = status_of(pid, self.state)
+            rows = (self.state.get(state_keys.patient_history(pid, at + 1)) for at in range(status.history))
+            entries = (one for one in map(decode_entry, filter(None, rows)) if one.height > after)
+            others = {one.other for one in entries if one.kind == "separated" and one.other is not None}
+            yield from ((pid, other) for other in sorted(others - {one.pid for one in status.merged}))
 
 
 @dataclass

@@ -27,8 +27,9 @@ from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.daemon import accepted_as_lost, committed_batches, own_store
 from p2pledger.custodian.home_state import home_state
-from p2pledger.custodian.patients.enrolment_hold import missing_patients
-from p2pledger.custodian.patients.index import NAMES, IndexRows
+from p2pledger.custodian.patients.enrolment_hold import merged_among, missing_patients
+from p2pledger.custodian.patients.index import NAMES, IndexRows, Person
+from p2pledger.custodian.patients.index import TABLE as PEOPLE
 from p2pledger.custodian.reads.lost_records import RESTORES
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
 from p2pledger.custodian.staff.identity_rows import Enrolled
@@ -64,19 +65,26 @@ class Loss:
 
 PATIENTS = Loss(
     "patients' identifiers",
-    "run 'p2pledger identity import-identifiers' again for the patients with wallets, and then 'p2pledger gateway "
-    "enrol'; 'p2pledger patient missing' lists who is left",
+    "run 'p2pledger identity import-identifiers' again for the patients with wallets, replay the ADT messages since "
+    "the backup, and in overlay mode run 'p2pledger gateway enrol'; 'p2pledger patient missing' lists who is left",
 )
 IDENTIFIERS = Loss(
     "imports of identifiers. One that you have moved to another pid leads to the old pid again, so the chart is shown "
     "without the restrictions of the new pid, and outside its log",
     "run 'p2pledger identity import-identifiers' with today's whole table, before the gateways serve anybody",
 )
+_IMPORT_OR_ACCEPT = f"{IDENTIFIERS.remedy}. If you have done that, or no import was lost, run {_ACCEPT}"
 RECORDS = Loss("records", "run 'p2pledger vault repair --restore' to fetch them from your replicas")
 CARDS = Loss("consent cards", "ask the patients for the cards, and store them with 'p2pledger gateway store-cards'")
 STAFF_LIST = Loss("changes to the staff list", "export the current list again, or have your provider push it over SCIM")
 # `member losses --output json` identifies a loss by its text, so these keep the older word for an emergency note.
 UNCOUNTED = (
+    Loss(
+        "identifiers, names and birth dates that known patients got later, by which other hospitals find their charts, "
+        "and decisions about possible duplicates",
+        "replay the ADT messages since the backup, import today's whole identifier table, and go through 'p2pledger "
+        "patient review'",
+    ),
     Loss(
         "access details (which records each request showed) and reasons for emergency access",
         "they cannot be recovered. The patients' logs on the chain are whole, and 'audit details' names the period",
@@ -145,6 +153,7 @@ def counted_losses(home: Home, tables: Tables, now_ms: int) -> list[Loss]:
         with home_state(home) as state:
             identities = [*identities_of(home.card.organisation, state)]
             losses += _undone_imports(tables, restores, identities, state)
+            losses += _lost_links(tables, restores, home.card.organisation)
             losses += _lost_cards(tables, _consents_during(restores, identities, state), now_ms)
             losses += _lost_departures(tables, home.layout.root / home.config.vault.staff, identities, now_ms)
     return losses
@@ -162,6 +171,8 @@ def _lost_patients(home: Home, tables: Tables) -> Iterator[Loss]:
                 f". {wallets} of them registered with a wallet: a chart whose identifier you have moved to such a pid "
                 "stays open under its old pid until you repeat the import"
             )
+        if merged := len(merged_among(tables, missing)):
+            what += f". {merged} of them belong to merged charts, which are shown without their records"
         is_in_use = bool(home.config.vault.gateways or home.config.adt.systems or tables.count(NAMES))
         yield Loss(what, PATIENTS.remedy, is_in_use, [one.pid.hex() for one in missing])
 
@@ -182,14 +193,26 @@ def _undone_imports(
     newest = restores[-1]
     earlier = (one for one in identities if one.kind == "patient" and one.registered <= newest.until_height)
     wallets = [one.did for one in earlier if has_wallet(one, state)]
-    repeated = {pid for pid, until in tables.all(_IMPORTED) if until == encode(newest.until_ms)}
+    repeated = _imported_since(tables, newest)
     with tables.reading() as rows:
         index = IndexRows(rows)
         can_have_moved = len([*islice(filter(index.has, wallets), 2)]) == 2
         is_in_doubt = can_have_moved and any(index.identifiers(pid) for pid in wallets if pid not in repeated)
     if is_in_doubt:
-        remedy = f"{IDENTIFIERS.remedy}. If you have done that, or no import was lost, run {_ACCEPT}"
-        yield Loss(f"the table may lack {IDENTIFIERS.what}", remedy, is_urgent=True)
+        yield Loss(f"the table may lack {IDENTIFIERS.what}", _IMPORT_OR_ACCEPT, is_urgent=True)
+
+
+def _lost_links(tables: Tables, restores: Sequence[Restore], organisation: bytes) -> Iterator[Loss]:
+    """Report that the table may lack rows for other members' patients, until those that it has were imported again."""
+    repeated = _imported_since(tables, restores[-1])
+    people = (decode(Person, data, ROW_BYTES_MAX) for _, data in tables.all(PEOPLE))
+    if any(one.custodian != organisation and one.pid not in repeated for one in people):
+        what = "the table may lack links to other members' patients, so merged charts may silently lack their records"
+        yield Loss(what, _IMPORT_OR_ACCEPT, is_urgent=True)
+
+
+def _imported_since(tables: Tables, restore: Restore) -> set[bytes]:
+    return {pid for pid, until in tables.all(_IMPORTED) if until == encode(restore.until_ms)}
 
 
 def _missing_batches(home: Home) -> list[str]:

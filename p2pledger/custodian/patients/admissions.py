@@ -19,6 +19,10 @@ _SOMEBODY_ELSE = (
     "the patient with this number has another name and date of birth. Check the number, or send the corrected name in "
     "an A08 first"
 )
+_KEPT_APART = (
+    "these two records were separated after the backup from which this hospital was restored. If they are one person, "
+    "the desk can merge them with 'p2pledger patient merge'"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +65,8 @@ class Admissions:
         """Merge two records, and return their pids. If both have the same number, only other identifiers change."""
         pid, others = self._identities(replace(survivor, is_correction=True), duplicate)
         for other in others:
+            if self.patients.merges.is_kept_apart(pid, other):
+                raise InvalidInput(_KEPT_APART)
             self.patients.decide(pid, other, is_merged=True)
         return [pid, *others]
 

@@ -21,7 +21,7 @@ from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld
 from p2pledger.custodian.patients.enrolment_preview import preview_enrolment
 from p2pledger.custodian.patients.enrolment_rows import PROVISIONAL, WAITING, EnrolmentRows
 from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
-from p2pledger.custodian.patients.index import Identifier
+from p2pledger.custodian.patients.index import MISSING, Identifier
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.survey import list_systems_once
 from p2pledger.custodian.reads.deciding_state import own_row
@@ -113,6 +113,32 @@ class PatientRegistry:
 
     async def enrol_for_read(self, system: str, entries: Sequence[PatientEntry], wait_s: float) -> ReadEnrolment:
         """Like `enrol_entries`, but if a known patient's changes cannot be stored, say what they mean for her chart."""
+        reply = await self._enrol_for_read(system, entries, wait_s)
+        if reply.patient is None:
+            return replace(reply, is_incomplete=await self.read(lambda patients: patients.hold.lacks_names()))
+        return reply if reply.patient.pid is None else await self._with_missing_charts(system, reply.patient.pid, reply)
+
+    async def _with_missing_charts(self, system: str, pid: bytes, reply: ReadEnrolment) -> ReadEnrolment:
+        """Add what a gateway must know about the merged identities whose charts it cannot name."""
+
+        def look(patients: EnrolmentRows) -> tuple[ReadEnrolment, list[bytes], bool]:
+            group = patients.merges.group(pid)
+            unnamed, is_lost = patients.unnamed_numbers(system, group), bool(patients.rows.get_many(MISSING, group))
+            is_uncompared = patients.rows.backup_mark() is not None
+            return replace(reply, unnamed=tuple(unnamed), is_incomplete=is_lost), group, is_uncompared
+
+        found, group, is_uncompared = await self.read(look)
+        return replace(found, is_incomplete=True) if is_uncompared and await self._may_lack_merge(pid, group) else found
+
+    async def _may_lack_merge(self, pid: bytes, group: Sequence[bytes]) -> bool:
+        """Return whether the chain has merged a patient with an identity outside this group, or cannot say."""
+        try:
+            status = decode_status(await own_row(self._ledger(), state_keys.patient_status(pid)))
+        except Unavailable:
+            return True
+        return any(one.pid not in group for one in status.merged)
+
+    async def _enrol_for_read(self, system: str, entries: Sequence[PatientEntry], wait_s: float) -> ReadEnrolment:
         found = await self._unchanged(system, entries, wait_s)
         if found is None:
             if not await self.read(lambda patients: patients.is_known(system, entries[0])):
@@ -242,6 +268,11 @@ class PatientRegistry:
         """Raise EnrolmentHeld while an unknown patient may be one whom a restore has lost."""
         if await self.read(lambda patients: patients.hold.is_held()):
             raise EnrolmentHeld
+
+    async def recognise(self, identifier: Identifier) -> None:
+        """Enter a missing patient again when a gateway in vault mode names her. Raises Unavailable too."""
+        if await self.read(lambda patients: patients.is_lost_vault_id(identifier)):
+            await self.change(lambda patients: patients.find_again([identifier]))
 
     async def enrol_confirmed(
         self, source: Identifier, entry: PatientEntry | None, pid: bytes | None, clerk: str

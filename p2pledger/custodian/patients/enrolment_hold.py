@@ -8,7 +8,8 @@ finds the missing patients. One is accounted for when an identifier is entered f
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from p2pledger.custodian.patients.index import MISSING
+from p2pledger.custodian.patients.index import MISSING, NAMES
+from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput
@@ -51,6 +52,10 @@ class HoldRows:
         """Return whether a patient is missing, or a restored database has yet to be compared with the chain."""
         return self.rows.backup_mark() is not None or self.rows.has_any(MISSING)
 
+    def lacks_names(self) -> bool:
+        """Return whether a lookup may miss a patient. A hospital that does not use the table has lost no names."""
+        return self.is_held() and self.rows.has_any(NAMES)
+
     def has_lost_any(self) -> bool:
         """Return whether `is_lost` can be true of any pid."""
         return self.rows.has_any(MISSING) or self.rows.has_any(DISMISSED)
@@ -79,6 +84,13 @@ def missing_patients(tables: Tables) -> list[MissingPatient]:
     """Return the missing patients in the order of their registration. Blocks, and raises StoreError."""
     found = (decode(MissingPatient, data, ROW_BYTES_MAX) for _, data in tables.all(MISSING))
     return sorted(found, key=lambda one: (one.registered, one.pid))
+
+
+def merged_among(tables: Tables, patients: Sequence[MissingPatient]) -> dict[bytes, list[bytes]]:
+    """Return the other identities of those of these patients who are merged. Blocks, and raises StoreError."""
+    with tables.reading() as rows:
+        merges = MergeRows(rows)
+        return {pid: group for pid in merges.with_duplicates([x.pid for x in patients]) if (group := merges.group(pid))}
 
 
 def missing_rows(patients: Sequence[MissingPatient]) -> dict[bytes, bytes]:

@@ -21,7 +21,7 @@ from p2pledger.custodian.patients.reviews import Review, ReviewRows
 from p2pledger.custodian.patients.twins import TwinRows
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.primitives.codec import Record, decode, encode
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.number_rows import BY_PATIENT, ListedNumbers, NumberRows
 from p2pledger.records.wire.enrolment_wire import EnrolledPatient, PatientEntry, detailed_entry
@@ -202,6 +202,11 @@ class EnrolmentRows:
         if not problem and not {self.own(one) for one in entry.identifiers} <= {None, pid, *group}:
             problem = _SHARED
         return EnrolledPatient(pid, is_new, self.is_waiting(pid), merged, problem)
+
+    def unnamed_numbers(self, system: str, pids: Iterable[bytes]) -> list[Identifier]:
+        """Return the record numbers of those identities that have no id on this server, as after an admission."""
+        unnamed = ((pid, self._key_systems(pid)) for pid in pids if self.index.name(system, pid) is None)
+        return [one for pid, keys in unnamed for one in self.index.identifiers(pid) if one[0].removesuffix("/") in keys]
 
     def _bind(self, system: str, entry: PatientEntry) -> bool:
         """Give a FHIR id an identity if it has none, and return whether that identity is new."""
@@ -391,6 +396,20 @@ class EnrolmentRows:
         for one in identifiers:
             if self.hold.is_lost(pid := self._derived("patient", one)) and self.index.find(one) is None:
                 self.enter(pid, [one])
+
+    def is_lost_vault_id(self, identifier: Identifier) -> bool:
+        """Return whether `find_again` would recognise the id of a patient at a gateway in vault mode.
+
+        Raises Unavailable for an unknown id until a restored database has been compared with the chain.
+        """
+        is_uncompared = self.rows.backup_mark() is not None
+        if not (is_uncompared or self.hold.has_lost_any()) or self.index.find(identifier) is not None:
+            return False
+        if identifier[0].removesuffix("/") not in {one.vault_system for one in self.twins.naming.services}:
+            return False
+        if is_uncompared:
+            raise Unavailable("the identifier table was restored, and has yet to be compared with the chain")
+        return self.hold.is_lost(self._derived("patient", identifier))
 
     def enrol_confirmed(self, source: Identifier, entry: PatientEntry | None, pid: bytes | None, clerk: str) -> bytes:
         """Enrol a patient on a clerk's word, under `pid` if she has one. `entry` is her Patient resource, if any.

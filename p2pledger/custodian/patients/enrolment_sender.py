@@ -57,8 +57,14 @@ class EnrolmentSender:
             return
         async for page in self._pages(TO_CONVERT):
             await self.convert([pid for pid, _ in page])
+        if await trio.to_thread.run_sync(self._is_uncompared):  # The chain may have undone a backup's queued merges.
+            return
         async for page in self._pages(UNSENT):
             await self._send_merges([decode(Duplicate, data, ROW_BYTES_MAX) for _, data in page])
+
+    def _is_uncompared(self) -> bool:
+        with self.tables.reading() as rows:
+            return rows.backup_mark() is not None
 
     async def _pages(self, table: str) -> AsyncIterator[list[tuple[bytes, bytes]]]:
         rows = self.tables.all(table)

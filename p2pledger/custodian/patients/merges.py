@@ -18,6 +18,8 @@ from p2pledger.primitives.ids import Bytes16
 TABLE = "duplicates"
 UNSENT = "merges to send"
 """The pairs whose state the chain has yet to confirm, by `Duplicate.key`."""
+_KEPT_APART = "separations lost in a restore"
+"""The pairs that a replayed admission message must not merge again, by `Duplicate.key`."""
 
 
 class TooManyMerged(InvalidInput):
@@ -78,6 +80,8 @@ class MergeRows:
         """Merge or separate two identities, whatever their links say. Raises InvalidInput if the group is full."""
         pair = replace(self._pair(pid, other), decision=is_merged)
         self.store(pair)
+        if is_merged:
+            self.rows.delete(_KEPT_APART, [pair.key])
         # Send it even if nothing changes here, because the patient may have changed the merge on the chain.
         self.rows.put(UNSENT, {pair.key: encode(pair)})
         return pair
@@ -107,6 +111,18 @@ class MergeRows:
             pair = self._pair(pid, other)
             if self.rows.get(UNSENT, pair.key) is None:
                 self._put(replace(pair, decision=other in direct))
+
+    def keep_apart(self, pid: bytes, other: bytes) -> None:
+        """Take over a separation from after the backup, so that whatever caused the merge cannot repeat it."""
+        pair = self._pair(pid, other)
+        if pair.is_merged or pair not in self._pairs(pid):
+            self._put(replace(pair, decision=False))
+        self.rows.delete(UNSENT, [pair.key])
+        self.rows.put(_KEPT_APART, {pair.key: b""})
+
+    def is_kept_apart(self, pid: bytes, other: bytes) -> bool:
+        """Return whether two identities were separated in a period that a restore has lost, and not merged since."""
+        return self.rows.get(_KEPT_APART, self._pair(pid, other).key) is not None and other not in self.group(pid)
 
     def _put(self, pair: Duplicate) -> None:
         for pid in (pair.first, pair.second):

@@ -14,6 +14,7 @@ from typing import Any
 import trio
 
 from p2pledger.custodian.patients.details import DetailRows, is_placeholder
+from p2pledger.custodian.patients.enrolment_hold import HoldRows
 from p2pledger.custodian.patients.index import Identifier, IndexRows, identifiers_in
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.patient_resource import patient_resource
@@ -79,6 +80,16 @@ class SharedIdentities:
         if not found and not is_complete:
             raise Unavailable("the vault's patients are still being indexed; try again later")
         return found
+
+    async def require_complete(self) -> None:
+        """Raise Unavailable while a restore has lost patients' identifiers, so that `holders` may miss somebody."""
+
+        def lacks_names() -> bool:
+            with self._tables.reading() as rows:
+                return HoldRows(rows).lacks_names()
+
+        if await trio.to_thread.run_sync(lacks_names):
+            raise Unavailable("after a restore, the identifier table lacks patients; try again later")
 
     async def is_one_person(self, pids: Collection[bytes], birth_date: str) -> bool:
         """Return whether these identities are merged, and may have been born on this date as far as both are known."""

@@ -59,6 +59,8 @@ class ChartDiscovery:
             if is_compared and not await self.identities.is_one_person(pids, request.identity.birth_date):
                 return ChartFound("doubtful")
             return await self._describe(Bytes16(pid), coverage)
+        if request.pid is None:
+            await self.identities.require_complete()  # For a closed chart too, which must look like no chart.
         return ChartFound("none")
 
     async def confirm(self, reader: AccountKey, request: FindChart) -> ChartFound:

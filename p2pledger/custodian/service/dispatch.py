@@ -387,6 +387,7 @@ class CustodianDispatcher:
                 person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
                 return await self._chart(NOBODY if person is None else person.pid)
             case FindPerson():
+                await self.patients.recognise((request.system, request.value))
                 found = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
                 return PersonReply(None, None) if found is None else PersonReply(found.custodian, found.pid)
             case FindIdentifier():
@@ -396,6 +397,7 @@ class CustodianDispatcher:
             case ShowAccess():
                 return await self._readers.access(request)
             case ListIdentifiers():
+                await self.patients.recognise((request.system, request.value))
                 named = await trio.to_thread.run_sync(self._directory.all_identifiers, request.system, request.value)
                 return IdentifiersReply(tuple(named))
             case TakeIn() | TakeFilePart() | ReviseRecord() | CorrectRecord() | PatchRecord() | FindNumbered():

@@ -94,6 +94,7 @@ class PatientFinder:
         pids = [await self._open_pid(patient, requester) for patient in ids or [NOBODY]]
         pid = next(filter(None, pids), None)
         if pid is None or not matches:
+            await self.directory.require_complete_table()  # For a closed chart too, which must look like no chart.
             return PatientFound(None)
         is_one_person = len(ids) == 1 or set(ids) <= {ids[0], *await self.directory.merged(ids[0])}
         if not is_one_person or not any(may_be_born_on(one, request.birth_date) for one in matches):

@@ -173,7 +173,9 @@ class MemberRequests:
         directory, patient = self.records.authoriser.directory, self._patients.get(pid)
         if patient is None or await directory.pid_for(patient, purpose) != pid:
             patient = await directory.patient(pid, purpose)
-            if patient is not None:
+            if patient is None:
+                await directory.require_complete_table()
+            else:
                 self._patients[pid] = patient
         return patient or NOBODY
 

@@ -140,6 +140,7 @@ class UpstreamPatients:
         """
         earlier = self.unrecorded.of(patient)
         reply = await self._enrol_linked(patient, partial(self._enrol_cached, {} if replies is None else replies))
+        self.unrecorded.note_loss(patient, is_incomplete=reply.patient is not None and reply.is_incomplete)
         if reply.unrecorded is not None:
             self.unrecorded.note(patient, reply.unrecorded)
         elif earlier is not None:
@@ -188,7 +189,7 @@ class UpstreamPatients:
                     followed.add(entry.id)
                     entries += [one for one in await self._with_linking(entry.id) if one.id not in read]
                     read |= {one.id for one in entries}
-            named = {one for entry in entries for one in entry.linked} - searched
+            named = {*found.unnamed, *(one for entry in entries for one in entry.linked)} - searched
             entries += [one for one in await self.with_identifiers(named) if one.id not in read][:LINKS_MAX]
             read, searched = read | {one.id for one in entries}, searched | named
             if len(read) < _RECORDS_MAX and any(one.id not in followed for one in entries):
@@ -197,7 +198,7 @@ class UpstreamPatients:
             if wanted <= read or len(read) >= _RECORDS_MAX:
                 found = await send(entries)
                 wanted = set(found.patient.merged if found.patient else ())  # Their links may have been removed.
-            if wanted <= read or len(read) >= _RECORDS_MAX:
+            if (wanted <= read and searched.issuperset(found.unnamed)) or len(read) >= _RECORDS_MAX:
                 return found
             entries += await self._entries(sorted(wanted - read))
             read |= wanted

@@ -12,7 +12,7 @@ from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.reads.deciding_state import NOBODY
-from p2pledger.gateway.errors import DENIED
+from p2pledger.gateway.errors import DENIED, NO_SERVICE
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import LabelLookup
 from p2pledger.gateway.people.cached_directory import CachingCustodianClient
@@ -187,6 +187,11 @@ class MemberDirectory:
                 await self.enrolment.enrol_at_first_sight(entry.id)
                 found = await self.custodian.identifier(self.people, pid)
         return found if found is not None and await self.pid_for(found, purpose) == pid else None
+
+    async def require_complete_table(self) -> None:
+        """Raise NO_SERVICE while a restore has lost patients' ids, so that finding nobody proves nothing."""
+        if (await self.custodian.enrol_for_read(self.people, (), 0)).is_incomplete:
+            raise RequestError(NO_SERVICE, "after a restore, the identifier table lacks patients")
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
         """Return the (system, value) identifiers of the patient who has the given one, written `SYSTEM|VALUE`."""

@@ -13,6 +13,7 @@ class UnrecordedChanges:
 
     def __init__(self) -> None:
         self._changes: dict[str, UnrecordedChange] = {}
+        self._incomplete = set[str]()
         self.recorded = 0
         """How many have been recorded since the start. Lookups from before that may lack a duplicate's chart."""
 
@@ -35,6 +36,18 @@ class UnrecordedChanges:
         if self._changes.get(patient) is change:
             del self._changes[patient]
             self.recorded += 1
+
+    def note_loss(self, patient: str, *, is_incomplete: bool) -> None:
+        """Note whether the database lacks one of a patient's duplicates because of a restore."""
+        if is_incomplete:
+            self._incomplete.add(patient)
+        elif patient in self._incomplete:
+            self._incomplete.remove(patient)
+            self.recorded += 1
+
+    def has_lost_chart(self, patient: str) -> bool:
+        """Return whether a patient has a duplicate whose chart cannot be shown, because a restore has lost its id."""
+        return patient in self._incomplete
 
     def lacks_charts(self, patient: str) -> bool:
         """Return whether a patient has a duplicate whose chart cannot be shown, because it is not enrolled yet."""

@@ -34,7 +34,7 @@ from p2pledger.gateway.sources.lists import OverlayLists, Wanted
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.matches import Listing, Match, Matcher, Preview, by_patient, opened
 from p2pledger.gateway.sources.page_fetch import CountVisible, PageFetch
-from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
+from p2pledger.gateway.sources.source import MERGED_NOT_COVERED, MERGED_UNNAMED
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, may_mention
 from p2pledger.gateway.time_limits import allow_time_for
 from p2pledger.gateway.upstream.charts import (
@@ -287,8 +287,10 @@ class OverlayReader:
         others, warnings = await self.authoriser.merged_with_warnings(query, requester, patient)
         warnings += await self.authoriser.merge_warnings(query, requester, others if fetched is None else ())
         merged, is_alone = others, fetched is not None or tuple(resource_types) == ("Patient",)
-        if tuple(resource_types) != ("Patient",) and self.authoriser.directory.unrecorded.lacks_charts(patient):
-            warnings += [_NOT_ENROLLED] * query.is_about(patient)
+        if tuple(resource_types) != ("Patient",) and query.is_about(patient):
+            unrecorded = self.authoriser.directory.unrecorded
+            warnings += [_NOT_ENROLLED] * unrecorded.lacks_charts(patient)
+            warnings += [MERGED_UNNAMED] * unrecorded.has_lost_chart(patient)
         if is_alone:
             others = ()
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.

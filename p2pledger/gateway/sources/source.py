@@ -10,6 +10,10 @@ from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.service.http.errors import Fault, RequestError
 
 MERGED_NOT_COVERED = "This patient is merged with another Patient, whose records this token does not cover."
+MERGED_UNNAMED = (
+    "The records of a merged chart may be missing, because the hospital's identifier table lacks its id, as after a "
+    "restore. Ask the patient, and tell your administrator."
+)
 
 
 class RefusalWithWarning(RequestError):

@@ -42,7 +42,7 @@ from p2pledger.gateway.sources.same_ids import (
     require_one_file,
     several_records,
 )
-from p2pledger.gateway.sources.source import MERGED_NOT_COVERED, RefusalWithWarning
+from p2pledger.gateway.sources.source import MERGED_NOT_COVERED, MERGED_UNNAMED, RefusalWithWarning
 from p2pledger.gateway.sources.table_links import TableLinks
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for, is_file_named
 from p2pledger.gateway.sources.vault_ids import (
@@ -109,6 +109,7 @@ _LOSSES = {
 _SILENT = "does not answer just now"
 _SOMEBODY_ELSE = "has another birth date for this patient, so its records are left out. Have the identifiers checked"
 _UNCOMPARED = "has not confirmed the birth date. Check that its records are this patient's"
+_HAS_DUPLICATE = "has merged this patient with another Patient, whose records are not included"
 _TOO_OLD = "runs a release that cannot take a second signature, so its records are missing. Ask again without one"
 
 
@@ -499,6 +500,8 @@ class VaultReader:
             warnings.append(_PARTLY_OPEN)
         if query.caller.patient is not None and await self._merged(requester, patient):
             warnings.append(MERGED_NOT_COVERED)
+        if tuple(resource_types) != ("Patient",) and self.directory.people and query.is_about(patient):
+            warnings += await self._unread_duplicates(requester, patient, listed, readable)
         grant = self._grant(requester, readable[0]) if readable else next(iter(empty.values()))
         return readable, grant, [*warnings, *await self._doubts(requester, readable, empty, resource_types)]
 
@@ -581,6 +584,22 @@ class VaultReader:
                 if name and await self.directory.pid_at(vault.custodian.organisation, vault.people, name) == other:
                     found.append((vault, name, other))
         return found
+
+    async def _unread_duplicates(
+        self, requester: Requester, patient: str, listed: Sequence[VaultCustodian], readable: Sequence[Readable]
+    ) -> list[str]:
+        """Return the warnings for the merged identities that `_merged` leaves out."""
+        warnings = list[str]()
+        for vault, pid in await self._charts(patient):
+            if vault not in listed or not (others := self.sessions.merged(requester, vault.custodian, pid)):
+                continue
+            if vault.is_foreign:  # A warning about a closed chart would reveal that its custodian knows the patient.
+                warnings += [f"{vault.name} {_HAS_DUPLICATE}."] * any(x.custodian is vault.custodian for x in readable)
+                continue
+            unnamed = {*others} - {other for _, _, other in await self._merged(requester, patient)}
+            if any([(await listing_of(requester, vault.custodian, one, b"")).parts for one in sorted(unnamed)]):
+                warnings.append(MERGED_UNNAMED)
+        return warnings
 
     async def duplicates(self, query: RecordQuery, patient: str) -> list[str]:
         """Return the ids that a patient whose chart was just listed is merged with, unless the token names her."""

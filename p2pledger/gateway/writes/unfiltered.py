@@ -55,6 +55,8 @@ class UnfilteredRecords:
             merged = await directory.merged(patient)
             if directory.unrecorded.lacks_charts(patient):  # A condition could miss its match.
                 raise RequestError(NO_SERVICE, "a duplicate of this patient cannot be enrolled just now")
+            if directory.unrecorded.has_lost_chart(patient):
+                raise RequestError(NO_SERVICE, "a restore has lost a duplicate of this patient; see 'patient missing'")
             self._charts[patient] = (patient, *merged)
         return self._charts[patient]
 

@@ -156,6 +156,10 @@ class ReadEnrolment(Record, frozen=True, tag=370):
     patient: EnrolledPatient | None
     unrecorded: UnrecordedChange | None = None
     """None if everything is durable. Otherwise the gateway has to repeat the request later."""
+    unnamed: tuple[tuple[str, str], ...] = ()
+    """The record numbers of her merged identities that have no FHIR id yet. The gateway looks for their Patients."""
+    is_incomplete: bool = False
+    """Whether a restore has lost the name of one of her merged identities, or without an entry, of any patient."""
 
 
 class WaitingReply(Record, frozen=True, tag=93):

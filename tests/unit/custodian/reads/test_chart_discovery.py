@@ -6,10 +6,11 @@ from pathlib import Path
 import pytest
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.custodian.patients.index import PeopleTable, Person
+from p2pledger.custodian.patients.enrolment_hold import MissingPatient, missing_rows
+from p2pledger.custodian.patients.index import MISSING, PeopleTable, Person
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.identity.credentials import Group
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.records.emergency import seal_summary
 from p2pledger.records.wire.discovery_wire import (
     ChartFound,
@@ -95,3 +96,16 @@ async def test_an_emergency_finds_the_chart_and_the_note_unless_the_patient_forb
         assert chain.grant(btg="never") == Code.OK
         chain.tick()
         assert await find(service, fidel, "BTG") == NOTHING
+
+
+async def test_finding_nobody_proves_nothing_while_a_restore_has_lost_patients(tmp_path: Path) -> None:
+    hospital, fidel = berg(tmp_path)
+    stranger, tables = SharedIdentity(((SSN, "999-12-0000"),)), Tables(tmp_path / "office.db", CUSTODIAN)
+    PeopleTable(tables).enter({("urn:numbers", "1001"): Person(id16("Berg"), PID)})
+    tables.put(MISSING, missing_rows([MissingPatient(id16("lost"), 7, has_wallet=False, has_restrictions=False)]))
+    async with hospital.open(PARTNER) as service:
+        for closed_or_unknown in (fidel, stranger):
+            with pytest.raises(Unavailable, match="restore"):
+                await find(service, closed_or_unknown)
+        hospital.ward.consent(hospital.ward.chart.of_classes("allergy"))
+        assert (await find(service, fidel)).pid == PID

@@ -6,7 +6,8 @@ import shutil
 import pytest
 
 from p2pledger.custodian.backup.restore_comparison import Comparison, identities_of, restores_of
-from p2pledger.custodian.backup.restore_losses import _undone_imports
+from p2pledger.custodian.backup.restore_losses import _lost_links, _undone_imports, note_import
+from p2pledger.custodian.patients.details import PatientRecord
 from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld, missing_patients
 from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.health import state_keys
@@ -14,10 +15,11 @@ from p2pledger.health.access import log
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.wallet.keyring import Wallet
-from tests.unit.gateway.enrolling import MRN, hospital_in
+from tests.unit.gateway.enrolling import MRN, hospital_in, link, person
 from tests.unit.gateway.place import ids
-from tests.unit.gateway.two_hospitals import warnings
+from tests.unit.gateway.two_hospitals import NATIONAL, lakeside, matches, warnings
 
 pytestmark = pytest.mark.slow
 
@@ -51,6 +53,16 @@ class Restorable:
 
     def identities(self):
         return len([*self.place.chain.state.scan(state_keys.IDENTITY)])
+
+    async def merge_by_message(self, survivor, duplicate):
+        """Apply an A40, and wait for the chain."""
+        records = [PatientRecord([(MRN, one)], record_systems=frozenset([MRN])) for one in (survivor, duplicate)]
+        return await self.hospital.registry.apply(lambda admissions: admissions.merge(*records))
+
+    async def chart(self, name):
+        """Return a patient's results, and whether the answer says that a merged chart is missing."""
+        answer = await self.hospital.pulses(name)
+        return sorted(matches(answer)), any("merged chart" in one for one in warnings(answer))
 
     def wallet_patient(self, name, *, blocks):
         organisation = self.place.home.card.organisation
@@ -123,7 +135,7 @@ async def test_enrolled_patients_and_their_merges_are_found_again(city, is_marke
     city.restore(is_whole_home=True)
     assert city.compare() == {ann: (False, False), admitted: (False, False)}
     assert (await hospital.pulses("new")).status_code == 403
-    assert ids(await hospital.pulses("twin")) == ["pulse-twin"]
+    assert await city.chart("twin") == (["pulse-twin"], True)
     assert {*ids(await hospital.pulses("ann"))} == {"pulse-ann", "pulse-twin"}
     assert (hospital.pid("ann"), hospital.pid("twin"), city.identities()) == (ann, admitted, before)
     assert (await hospital.pulses("new")).status_code == 200
@@ -155,6 +167,97 @@ async def test_a_chart_that_was_merged_into_a_wallet_after_the_backup_obeys_the_
     city.restore()
     city.compare()
     assert (await hospital.pulses("old")).status_code == 403
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+async def test_a_merged_chart_has_the_duplicate_whose_fhir_id_the_table_lacks(city, is_restored):
+    await city.hospital.registry.enrol([(MRN, "twin")])
+    city.back_up()
+    await city.merge_by_message("old", "twin")
+    assert await city.chart("old") == (["pulse-old", "pulse-twin"], False)
+    if is_restored:
+        city.restore()
+        assert (city.compare(), await city.chart("old")) == ({}, (["pulse-old", "pulse-twin"], False))
+
+
+async def test_a_merged_chart_warns_until_its_lost_half_is_found_again(city):
+    hospital, condition = city.hospital, {"If-None-Exist": "identifier=urn:lab|1"}
+    result = {"resourceType": "Observation", "status": "final", "code": {"text": "pulse"}}
+    result |= {"subject": {"reference": "Patient/old"}, "identifier": [{"system": "urn:lab", "value": "1"}]}
+    assert await city.chart("ann") == (["pulse-ann"], False)
+    city.back_up()
+    _, twin = await city.merge_by_message("old", "twin")
+    city.restore()
+    assert await city.chart("old") == (["pulse-old"], True), "before the comparison"
+    assert city.compare() == {twin: (False, False)}
+    assert [await city.chart(one) for one in ("old", "ann")] == [(["pulse-old"], True), (["pulse-ann"], False)]
+    assert (await hospital.send("POST", "Observation", result, **condition)).status_code >= 500
+
+    await hospital.directory("dismiss", "--all", "--clerk", "clerk", expect=1)
+    (row,) = json.loads((await hospital.directory("missing", expect=1)).stdout)
+    assert (row["pid"], row["merged with"]) == (twin.hex(), [f"{MRN}|old"])
+    await hospital.registry.enrol([(MRN, "twin")])
+    assert await city.chart("old") == (["pulse-old", "pulse-twin"], False)
+
+
+@pytest.mark.parametrize("merged_by", ["message", "link", "queue"])
+async def test_a_restore_does_not_join_two_people_who_were_separated_after_the_backup(city, merged_by):
+    hospital, registry = city.hospital, city.hospital.registry
+    assert await city.chart("ann") == (["pulse-ann"], False)
+    pids = hospital.pid("old"), hospital.pid("ann")
+    if merged_by == "queue":
+        await registry.change(lambda patients: patients.decide(*pids, is_merged=True))
+    city.back_up()
+    city.place.chain.tick()
+    if merged_by == "link":
+        city.place.behind.put(person("old", link=[link("replaces", "ann")]))
+    else:
+        await city.merge_by_message("old", "ann")
+    assert await city.chart("old") == (["pulse-ann", "pulse-old"], False)
+    await hospital.directory("separate", "Patient/old", "Patient/ann")
+    city.restore()
+    await registry.sender.send_all()
+    city.compare()
+    await registry.sender.send_all()
+    with pytest.raises(InvalidInput, match="separated"):
+        await city.merge_by_message("old", "ann")
+    assert (await city.chart("old"), hospital.status("old").merged) == ((["pulse-old"], False), ())
+    await hospital.directory("merge", "Patient/old", "Patient/ann")
+    await city.merge_by_message("old", "ann")
+    assert await city.chart("old") == (["pulse-ann", "pulse-old"], False)
+
+
+async def test_a_partner_is_warned_while_the_table_lacks_patients_whoever_it_asks_for(city):
+    async with lakeside(city.place) as lake:
+        for name, number in (("alice", "756.1"), ("stranger", "756.2")):
+            lake.patient(name)
+            lake.behind.put(person(name, identifier=[{"system": NATIONAL, "value": number}]))
+        city.place.behind.put(person("alice", identifier=[{"system": NATIONAL, "value": "756.1"}]))
+        city.back_up()
+        alice = city.wallet_patient("alice", blocks=False)
+        city.restore()
+        city.compare()
+        for name in ("alice", "stranger"):
+            (warning,) = warnings(await lake.get(f"Observation?patient={name}"))
+            assert "Records of City may be missing" in warning
+        await city.hospital.directory("enrol", "Patient/alice", "--pid", alice.hex(), "--clerk", "clerk")
+        assert warnings(await lake.get("Observation?patient=stranger")) == []
+
+
+async def test_links_to_other_members_are_in_doubt_until_they_are_imported_again(city):
+    tables, organisation, theirs = city.place.tables, city.place.home.card.organisation, Person(bytes(16), b"t" * 16)
+
+    def losses():
+        return [one.is_urgent for one in _lost_links(tables, restores_of(tables), organisation)]
+
+    city.back_up()
+    city.restore()
+    city.compare()
+    assert losses() == []
+    PeopleTable(tables).enter({("urn:lakeside", "old"): theirs})
+    assert losses() == [True]
+    note_import(tables, [theirs.pid])
+    assert losses() == []
 
 
 async def test_a_restricted_patient_is_missing_until_the_table_has_her_fhir_id(city):

@@ -1,0 +1,77 @@
+"""After a restore, a vault's merged chart says that it lacks its other half, and her number brings that half back."""
+
+import json
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from p2pledger.custodian.backup.restore_comparison import Comparison
+from p2pledger.custodian.naming.record import Naming, Service
+from p2pledger.custodian.patients.details import PatientRecord
+from p2pledger.custodian.patients.enrolment_hold import missing_patients
+from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.health.enrolment.merges import PatientMerge
+from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
+from p2pledger.primitives.errors import Code
+from p2pledger.records.wire.naming_wire import SignIn
+from tests.support.health.world import PATIENT, PID
+from tests.support.ledger.ledger import id16
+from tests.unit.gateway.disclosure.test_vault_break_glass import BTG
+from tests.unit.gateway.sources.test_vault_empty_charts import shown
+from tests.unit.gateway.vaults import SYSTEM, finding, vault_place
+
+pytestmark = pytest.mark.slow
+FEED = {"who": "feed", "scope": "system/*.cu"}
+OF_TWIN = {"subject": {"reference": "Patient/twin"}}
+
+
+async def add_twin(place):
+    """Admit a duplicate, give her a record, and merge her with Ann."""
+    registry = place.hospital.dispatcher.patients
+    twin = await registry.admit(PatientRecord([(SYSTEM, "twin")]))
+    await registry.sender.send_all()
+    await place.custodian.take_in(json.dumps(finding("height", **OF_TWIN)).encode(), [("twin", twin)])
+    await place.hospital.ledger.submit(PatientMerge(PID, twin))
+    return twin
+
+
+async def test_a_merged_chart_warns_until_a_feed_names_its_lost_half(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        chain, tables = place.hospital.ward.chain, place.hospital.dispatcher.staff.tables
+        place.hospital.staff("dr-weber,physician,,er", "feed,clerk,,")
+        place.claims = {"amr": ["otp"], "auth_time": chain.now_ms // 1000}
+        await place.take(finding("weight"))
+        assert await shown(place, **BTG) == (["weight"], [])
+        with tables.transaction() as rows:
+            Naming.load(rows).with_service(Service("gateway", SignIn("", ""), "", vault_system=SYSTEM)).store(rows)
+        shutil.copy(tmp_path / "office.db", copy := tmp_path / "copy.db")
+        mark_as_copy(copy, BackupMark(chain.height, chain.now_ms))
+        twin = await add_twin(place)
+        copy.replace(tmp_path / "office.db")
+
+        assert (await place.ask("POST", "Observation", finding("new", **OF_TWIN), **FEED)).status_code == 503
+        Comparison(tables, id16("Berg"), chain.chain, chain.state).run(BackupMark(chain.height, chain.now_ms))
+        assert twin in {one.pid for one in missing_patients(tables)}
+        found, warnings = await shown(place, **BTG)
+        assert found == ["weight"] and any("merged chart may be missing" in one for one in warnings)
+        assert "merged chart" not in str(await shown(place)), "no consent opens the other half to this reader"
+
+        stranger = finding("new", subject={"reference": "Patient/stranger"})
+        assert (await place.ask("POST", "Observation", stranger, **FEED)).status_code == 403
+        assert (await place.ask("POST", "Observation", finding("new", **OF_TWIN), **FEED)).status_code == 201
+        found, warnings = await shown(place, **BTG)
+        assert len(found) == 3 and "merged chart" not in str(warnings)
+        assert twin not in {one.pid for one in missing_patients(tables)}
+
+
+async def test_another_members_vault_says_that_it_leaves_out_a_duplicate_of_an_open_chart(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(finding("weight"))
+        await add_twin(place)
+        vaults = place.writing.records.vaults
+        vaults[0] = replace(vaults[0], is_foreign=True)
+        found, (warning,) = await shown(place)
+        assert found == ["weight"] and "Berg has merged this patient" in warning
+        assert place.hospital.ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+        assert "merged" not in (await place.ask("GET", "Observation?patient=ann")).text
