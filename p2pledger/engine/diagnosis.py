@@ -23,6 +23,13 @@ MISSING = (
     "good, the remaining members can continue on a new chain: see 'p2pledger chain recover --help'"
 )
 """The advice given when nodes are unreachable. Commands that combine several nodes' reports give the same advice."""
+_AWAIT_OTHERS = (
+    "and wait: the others add empty blocks and change the view for it, which takes a few view change timeouts"
+)
+_REBUILD_JOURNAL = (
+    "then stop the node, run 'p2pledger node rebuild-journal' in its home, and start it again. Waiting does not help, "
+    "because there is no quorum without this node"
+)
 
 
 class ValidatorHealth(Record, frozen=True):
@@ -319,7 +326,7 @@ def _votes(condition: Condition) -> Iterator[Problem]:
             "signing, it will "
             f"not vote up to height {height}, view {view}",
             "this is expected after --accept-resign-risk. Make sure that no other machine is running with this key, "
-            "and wait: the others add empty blocks and change the view for it, which takes a few view change timeouts",
+            + (_AWAIT_OTHERS if len(condition.seen) > condition.quorum else _REBUILD_JOURNAL),
             Check.VOTING,
         )
     elif any(one.node == condition.node and not one.votes for one in condition.seen):

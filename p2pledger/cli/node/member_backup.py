@@ -195,7 +195,7 @@ def restore(session: CommandContext, folder: Path, keys: Path | None, name: str 
     steps = [
         *member_backup.put_into_service(source, root, name),
         "Make sure that the old machine is permanently off. Two nodes with one key count as a Byzantine validator.",
-        "Run 'p2pledger start --accept-resign-risk' once. Never do this at more than f members at a time.",
+        *member_backup.steps_to_vote(root),
         "When the node has caught up, start the vault service ('p2pledger vault serve').",
         "Run 'p2pledger vault repair --restore' to fetch newer records from your replicas, if you have any.",
         "Run 'p2pledger erase recheck', which repeats the erasures since the backup, and 'p2pledger access emergency "

@@ -15,6 +15,7 @@ _SUBCOMMANDS = {
     "new-consensus-key": "node.init:new_consensus_key",
     "lines": "node.lines:lines",
     "init-observer": "node.observer:create_observer",
+    "rebuild-journal": "node.rebuild_journal:rebuild_journal",
     "reload": "node.reload:reload",
     "resync": "node.resync:resync",
     "signer": "node.signer:signer",

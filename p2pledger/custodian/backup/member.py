@@ -5,7 +5,8 @@
     <folder>/<time>/verdict.json the backup's format, and what it lacked when it was made (`verdict.py`)
     <folder>/vault/              encrypted vault backups (`vault.py`)
     <folder>/archives/           archived blocks. They never change, so all backups share them
-    <folder>/keys/               the vault backups' keys, unless the operator keeps them elsewhere
+    <folder>/keys/               the vault backups' keys and any key shares (`saved_shares.py`), unless the operator
+                                 keeps them elsewhere
 
 The home is copied before the vault, so the vault backup has every record batch that the copied chain knows. An erasure
 replaces vault backups and their keys, but no copy of the home. A restore therefore takes the newest vault backup,
@@ -20,6 +21,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+from p2pledger.custodian.backup import saved_shares
+from p2pledger.custodian.backup.saved_shares import SavedShares
 from p2pledger.custodian.backup.vault import Backups, BackupSet
 from p2pledger.custodian.backup.verdict import Verdict, require_databases, verdict_of, write_verdict
 from p2pledger.custodian.checks.backups import home_problems, load_copy, outdated_keys, vault_problems
@@ -30,6 +33,7 @@ from p2pledger.home.files import make_folder, read_text
 from p2pledger.home.founding_files import card_from_json
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.layout import Layout
 from p2pledger.home.store_settings import Location
 from p2pledger.node.home.backup import copy_home
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
@@ -60,6 +64,11 @@ _NOT_FROM_GATEWAYS = (
     *(f"*.db{suffix}" for suffix in SIDE_FILES),
 )
 """Bulk exports hold records, which an erasure could not reach in a backup. The other files are temporary."""
+_NODE_FILES = "data/, sign_floor*, shares/, deposits/ and archives/"
+_KEEP_OLD_HOME = (
+    ". Stop its services and move it aside, but do not delete it: no backup has its newest blocks and votes. After "
+    f"the restore, move its {_NODE_FILES} into the new home"
+)
 
 
 def made_ms(backup: Path) -> int:
@@ -149,6 +158,7 @@ def back_up(
     make_folder(target.root)
     with exclusive_lock(target.root / "lock", "another backup is being written"), _completed(folder) as partial:
         copy = copy_home(home, partial / "home", pace, progress)
+        shares = tuple(map(str, SavedShares(home, target.keys).save()))
         databases = {} if copy.database is None else {f"home/{copy.database.file.name}": copy.database}
         for gateway in gateways:
             place = f"gateways/{gateway.root.name}"
@@ -166,8 +176,10 @@ def back_up(
         records = list(vault_problems(saved, vault, names))
         problems = (*home_problems(saved, copy.proven), *records)
         servers = {name: str(one.server) for name, one in databases.items() if one.server}
-        write_verdict(partial, Verdict(problems, vault_set.set_id.hex(), bool(records), servers=servers))
-    note_backup(home.layout, LastBackup("member", str(folder), key_hashes(folder / "home"), problems))
+        write_verdict(partial, Verdict(problems, vault_set.set_id.hex(), bool(records), servers=servers, shares=shares))
+    for keys in backups.key_folders():
+        SavedShares(home, keys).erase_replaced()
+    note_backup(home.layout, LastBackup("member", str(folder), key_hashes(folder / "home"), problems, shares=shares))
     height, missing_lines = copy.proven.height, copy.proven.missing_lines
     return MemberBackup(folder, height, len(vault_set.manifests), missing_lines, problems, (*databases.values(),))
 
@@ -214,7 +226,8 @@ def restore(source: BackupFolder, name: str | None, root: Path, progress: Progre
     """
     backup, sets = source.chosen(name), source.vault_sets()
     if root.exists() and any(root.iterdir()):
-        raise InvalidInput(f"{root} is not empty; restore into a new folder, so that nothing is overwritten")
+        advice = _KEEP_OLD_HOME if Layout(root).sign_floor.exists() else ""
+        raise InvalidInput(f"{root} is not empty; restore into a new folder, so that nothing is overwritten{advice}")
     require_databases(backup)
     with _emptied_on_failure(root):
         progress("copying the home", 0, 1)
@@ -224,7 +237,7 @@ def restore(source: BackupFolder, name: str | None, root: Path, progress: Progre
         if not sets:
             return
         progress("restoring the vault", 0, 1)
-        _copy_folder(source.keys, root / "vault-backups")
+        _copy_folder(source.keys, root / "vault-backups", (saved_shares.FOLDERS,))
         backups = Backups(root / "vault-backups")
         for one in sets:
             backups.moved(one, source.root / "vault")
@@ -260,7 +273,9 @@ def put_into_service(source: BackupFolder, root: Path, name: str | None = None) 
     """Add the archives to a restored home, and return what its operator must still do by hand. Raises StoreError."""
     home, backup, sets, steps = Home.load(root, {}), source.chosen(name), source.vault_sets(), []
     problems = () if (verdict := verdict_of(backup)) is None else verdict.problems
-    note_backup(home.layout, LastBackup("member", str(backup), key_hashes(root), problems))
+    saved = SavedShares(load_copy(root), source.keys)
+    shares = tuple(map(str, saved.put_back(backup)))
+    note_backup(home.layout, LastBackup("member", str(backup), key_hashes(root), problems, shares=shares))
     if verdict is None and not home.founding.application:  # Release 0.3.0 did not mark its copies.
         with closing(LmdbStateStore(root / "data" / "state", home.founding.chain, home.map_size)) as state:
             mark_as_copy(home.layout.office_tables, BackupMark(state.height(), made_ms(backup)))
@@ -272,6 +287,11 @@ def put_into_service(source: BackupFolder, root: Path, name: str | None = None) 
         steps.append(
             f"This backup is incomplete: {'; '.join(problems)}. The node fetches log lines from the other members, and "
             f"'p2pledger node lines import {source.root}' takes them from older backups."
+        )
+    for problem in saved.problems(backup):
+        steps.append(
+            f"{problem}. Look for shares/ on the old disk. Failing that, run 'p2pledger chain threshold-key create "
+            "--new-key' once the node votes, and have every custodian run 'p2pledger record reseal --all'."
         )
     if newer := list(outdated_keys(root, source.chosen(None) / "home")):
         steps.append(f"A newer backup has other keys than this one: {newer[0]}. Restore the newest one if you can.")
@@ -286,6 +306,29 @@ def put_into_service(source: BackupFolder, root: Path, name: str | None = None) 
     if (root / "gateways").is_dir():
         steps.append(f"Move the folders in {root / 'gateways'} to the gateways' machines.")
     return [*steps, *(_server_step(name, server) for name, server in (verdict.servers if verdict else {}).items())]
+
+
+def steps_to_vote(root: Path) -> list[str]:
+    """Return what the operator must do until the node of a restored home votes again. Raises StoreError."""
+    count = saved_shares.validator_count(load_copy(root))
+    old_home = (
+        f"If the old home's node is intact, move its {_NODE_FILES} here in place of the restored ones, start the "
+        "node as usual, and skip the next step."
+    )
+    accept = "Run 'p2pledger start --accept-resign-risk' once."
+    if count == 1:
+        return [
+            old_home,
+            f"{accept} Stop the node, run 'p2pledger node rebuild-journal --abandon-later-blocks', and start it again. "
+            "No other validator has the chain, so the consents, restrictions and log lines since the backup are lost.",
+        ]
+    if count == 2:
+        return [
+            old_home,
+            f"{accept} When the node has caught up, stop it, run 'p2pledger node rebuild-journal', and start it again. "
+            "The chain stalls until then.",
+        ]
+    return [old_home, f"{accept} Never do this at more than f members at a time, or one of three."]
 
 
 def _server_step(name: str, server: str) -> str:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from p2pledger.custodian.backup import member as member_backup
 from p2pledger.custodian.backup.member import BackupFolder
+from p2pledger.custodian.backup.saved_shares import SavedShares
 from p2pledger.custodian.backup.vault import Backups
 from p2pledger.custodian.checks.backups import home_problems, load_copy, outdated_keys, retired_keys, vault_problems
 from p2pledger.custodian.daemon import committed_roots
@@ -63,20 +64,23 @@ class Drill:
         with tempfile.TemporaryDirectory(prefix="drill-", dir=scratch) as root, self.progress_bar() as progress:
             member_backup.restore(source, chosen, Path(root), progress)
             found = check_restored(Path(root), self.organisation_keys, progress)
-            problems = (*found.problems, *self._key_problems(Path(root)))
+            problems = (*found.problems, *self._key_problems(Path(root), source, chosen))
         if not problems:
             with suppress(ConfigError, OSError):  # A drill needs no home, and need not be run by its owner.
                 if (own := Layout(existing_home(self.session.home)).vault_backups).is_dir():
                     Backups(own).note_drilled(source.vault_sets()[-1], source.root / "vault")
         return replace(found, problems=problems)
 
-    def _key_problems(self, root: Path) -> list[str]:
+    def _key_problems(self, root: Path, source: BackupFolder, chosen: str) -> list[str]:
         """Compare the keys of the home that was restored into `root` with today's."""
         copy, file = load_copy(root, self.organisation_keys), Layout(self.session.home).card
         is_here = (
             file.is_file() and card_from_json(read_text(file), str(file)).card.organisation == copy.card.organisation
         )
         problems = list(outdated_keys(root, self.session.home)) if is_here else []
+        problems += SavedShares(copy, source.keys).problems(
+            source.chosen(chosen), self.session.home if is_here else None
+        )
         if self.nodes:
             connection = Connector(self.session, copy.layout.genesis, self.nodes, None, None)
             problems += connection.ask(copy.keys.node, lambda ledger: retired_keys(copy, ledger))

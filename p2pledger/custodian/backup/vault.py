@@ -136,12 +136,17 @@ class Backups:
     def has_keys_apart(self) -> bool:
         """Return whether keys are kept outside the backups' own folders, as they are for off-site copies."""
         roots = {one.path.parent.parent for one in self.sets()}
-        return any(folder.parent not in roots for folder in self._key_folders())
+        return any(folder.parent not in roots for folder in self.key_folders())
 
     def keys_beside_records(self) -> list[Path]:
         """Return the folders of keys that a copy of a member's backup folder would take along with its records."""
         roots = {one.path.parent.parent for one in self.sets() if one.manifests and one.path.parent.name == "vault"}
-        return [folder for folder in self._key_folders() if not roots.isdisjoint(folder.parents)]
+        return [folder for folder in self.key_folders() if not roots.isdisjoint(folder.parents)]
+
+    def keys_beside_backups(self) -> list[Path]:
+        """Return the same for all of a member's backup folders, whether or not they have records."""
+        roots = {one.path.parent.parent for one in self.sets() if one.path.parent.name == "vault"}
+        return [folder for folder in self.key_folders() if not roots.isdisjoint(folder.parents)]
 
     def _make(self, store: ObjectStore, folder: Path, now_ms: int, names: set[bytes] | None) -> BackupSet:
         one = BackupSet(secrets.token_bytes(16), secrets.token_bytes(32), Millis(now_ms), str(folder.absolute()), ())
@@ -168,7 +173,7 @@ class Backups:
     def copy_keys_to(self, folder: Path) -> None:
         """Keep copies of the keys in this folder from now on. Raises ConfigError or StoreError."""
         make_private_folder(folder)
-        folders = dict.fromkeys([*self._key_folders(), folder.absolute()])
+        folders = dict.fromkeys([*self.key_folders(), folder.absolute()])
         put_private(self.key_folder_list, b"".join(os.fsencode(one) + b"\n" for one in folders))
         sync_folder(self._root)
         self._copy_keys(folder)
@@ -183,13 +188,14 @@ class Backups:
             if not (folder / one.set_id.hex()).exists():
                 create_private(folder / one.set_id.hex(), encode(one))
 
-    def _key_folders(self) -> list[Path]:
+    def key_folders(self) -> list[Path]:
+        """Return the folders that keep copies of the keys, whether or not they are mounted."""
         listed = self.key_folder_list
         lines = listed.read_bytes().splitlines() if listed.exists() else []
         return [Path(os.fsdecode(line)) for line in lines if line.strip()]
 
     def _reachable_key_folders(self) -> list[Path]:
-        for folder in (folders := self._key_folders()):
+        for folder in (folders := self.key_folders()):
             if not folder.is_dir():
                 raise StoreError(
                     f"{folder} has copies of the backups' keys, but is out of reach. Mount it and run the command "

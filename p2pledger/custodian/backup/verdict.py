@@ -33,6 +33,8 @@ class Verdict(_Numbered, frozen=True):
     """The SHA-256 of each database, by its path in the backup."""
     servers: dict[str, str] = msgspec.field(default_factory=dict)
     """For those that were copied from a server, where they came from."""
+    shares: tuple[str, ...] = ()
+    """The names of the key shares that were saved with the backup's keys."""
 
 
 def verdict_of(backup: Path) -> Verdict | None:

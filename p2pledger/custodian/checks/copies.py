@@ -1,5 +1,7 @@
 """`doctor`'s checks of the copies: the validators' copies of the logs, and this member's newest backup."""
 
+from pathlib import Path
+
 import trio
 
 from p2pledger.client.doctor import DoctorFinding
@@ -7,6 +9,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.line_copies import line_status, summary
 from p2pledger.client.plurals import counted
 from p2pledger.client.requests import FAULTS
+from p2pledger.custodian.backup import saved_shares
 from p2pledger.custodian.backup.member import BackupFolder
 from p2pledger.custodian.backup.vault import Backups
 from p2pledger.custodian.checks.backups import lacks_keys
@@ -73,19 +76,45 @@ async def check_last_backup(home: Home, _ledger: LedgerClient | None, now_ms: in
     return health
 
 
+async def check_saved_shares(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
+    """Fail if the threshold key would not survive a restore from the newest backup."""
+    health, last = Checkup(home.card.name), read_last_backup(home.layout)
+    if last is None:
+        return health
+    needed = await trio.to_thread.run_sync(saved_shares.irreplaceable_shares, home, abandon_on_cancel=True)
+    if any(str(name) not in last.shares for name in needed):
+        health.fail(
+            f"its newest backup, {last.folder}, lacks its current share of the threshold key. With fewer than four "
+            "validators, the key would be lost with this machine",
+            "run 'p2pledger member backup', which saves the share with the backups' keys",
+        )
+    if needed and await trio.to_thread.run_sync(saved_shares.validator_count, home, abandon_on_cancel=True) == 1:
+        health.note(
+            "it is the only validator, so a restore would lose the consents, restrictions and logs since its backup",
+            "admit a second member before you store real records",
+        )
+    return health
+
+
 async def check_backup_keys(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
     """Fail if the keys of the vault's backups are inside the backup folder, so that no copy of that folder is right."""
     health = Checkup(home.card.name)
     if home.layout.vault_backups.is_dir():
         backups = Backups(home.layout.vault_backups)
-        for folder in await trio.to_thread.run_sync(backups.keys_beside_records, abandon_on_cancel=True):
+        for folder in await trio.to_thread.run_sync(_misplaced_keys, backups, abandon_on_cancel=True):
             health.fail(
-                f"its backups have their keys beside them, in {folder}. No erasure reaches a tape with those keys, and "
-                "a tape without them has no readable vault",
+                f"its backups have their keys beside them, in {folder}. No erasure or refresh reaches a tape with "
+                "those keys, and a tape without them has no readable vault and no key share",
                 "name a folder at another site in backup.keys or with --keys, and make a backup. Then delete "
                 f"{folder}, and its line in {backups.key_folder_list}",
             )
     return health
+
+
+def _misplaced_keys(backups: Backups) -> list[Path]:
+    """Return the folders of keys that are inside a backup folder, and open records or hold a key share."""
+    with_shares = (one for one in backups.keys_beside_backups() if any(one.glob(f"{saved_shares.FOLDERS}/*")))
+    return list(dict.fromkeys([*backups.keys_beside_records(), *with_shares]))
 
 
 def _check_schedule(health: Checkup, home: Home, now_ms: int) -> None:

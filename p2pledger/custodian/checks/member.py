@@ -8,7 +8,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.backup.restore_losses import check_restore
 from p2pledger.custodian.checks.addresses import check_addresses
 from p2pledger.custodian.checks.checkup import Checkup
-from p2pledger.custodian.checks.copies import check_backup_keys, check_last_backup, check_log_copies
+from p2pledger.custodian.checks.copies import check_backup_keys, check_last_backup, check_log_copies, check_saved_shares
 from p2pledger.custodian.checks.database import check_bucket, check_disk_space, check_file_systems, check_store
 from p2pledger.custodian.checks.emergency import check_emergency_openings
 from p2pledger.custodian.checks.erasures import check_erasures
@@ -51,9 +51,10 @@ CHECKS: tuple[MemberCheck, ...] = (
     check_log_copies,
     check_state_copies,
     check_last_backup,
+    check_saved_shares,
     check_backup_keys,
 )
-_NEED_NODE = (check_shares, check_release, check_addresses, check_log_copies, check_last_backup)
+_NEED_NODE = (check_shares, check_release, check_addresses, check_log_copies, check_last_backup, check_saved_shares)
 """The checks that are left to the node's home, if this is a further machine's folder."""
 
 

@@ -36,8 +36,8 @@ KEPT = (
     OWN_KEYS,
 )
 """The files that a backup copies besides the stores and the custodian service's database. Key shares are left out
-because an old copy would undo a refresh of the threshold key. Records and vital signs are left out because an erasure
-could not reach the backup.
+because an old copy would undo a refresh of the threshold key (but see `custodian/backup/saved_shares.py`). Records and
+vital signs are left out because an erasure could not reach the backup.
 """
 
 

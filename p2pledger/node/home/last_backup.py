@@ -28,6 +28,8 @@ class LastBackup(msgspec.Struct, frozen=True):
     """Why the backup was incomplete when it was made."""
     format: Literal[1] = 1
     """A file with another number cannot be read, and the next backup replaces it."""
+    shares: tuple[str, ...] = ()
+    """The names of the key shares that were saved with the backup's keys."""
 
 
 def key_hashes(root: Path) -> dict[str, str]:

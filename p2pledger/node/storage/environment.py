@@ -47,7 +47,8 @@ LOST_JOURNAL = (
     "Restore this node's newest vote journal (its ledger store). If it is lost, wait until the other validators have "
     "moved on without this node, then start once with --accept-resign-risk. The node will not sign until it holds a "
     "commit certificate above everything that it may have signed; if it had signed more than its peers know of, it "
-    "counts as one of the faulty validators"
+    "counts as one of the faulty validators. With only one or two validators the others cannot move on: start with "
+    "--accept-resign-risk at once, and then run 'p2pledger node rebuild-journal'"
 )
 _DAMAGE = (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError, lmdb.VersionMismatchError)
 

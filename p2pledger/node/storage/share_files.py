@@ -52,13 +52,22 @@ class ShareFiles:
         for path in sorted(self.folder.iterdir()):
             if path.name.startswith("."):
                 erase_private(path)
-            elif (name := _named(path.name)) is not None:
+            elif (name := secret_named(path.name)) is not None:
                 data = read_private(path, _FILE_BYTES_MAX)
                 if data and not any(data):
                     erase_private(path)
                 else:
                     found[name] = self._secret(path, name, data)
         return found
+
+    def read(self, name: SecretName) -> bytes | None:
+        """Return one secret, or None if it is gone. This is safe while the node runs. Raises as `load` does."""
+        path = self.folder / str(name)
+        try:
+            data = read_private(path, _FILE_BYTES_MAX)
+        except FileNotFoundError:
+            return None
+        return self._secret(path, name, data) if any(data) else None
 
     def write(self, name: SecretName, secret: bytes) -> None:
         """Write a secret durably. Raises StoreError."""
@@ -73,7 +82,7 @@ class ShareFiles:
 
     def names(self) -> list[SecretName]:
         """Return the names of the stored secrets. It opens no file, so it is safe while the node runs."""
-        return [name for path in sorted(self.folder.iterdir()) if (name := _named(path.name)) is not None]
+        return [name for path in sorted(self.folder.iterdir()) if (name := secret_named(path.name)) is not None]
 
     def _secret(self, path: Path, name: SecretName, data: bytes) -> bytes:
         try:
@@ -108,7 +117,8 @@ class ShareFiles:
             (self.folder / str(wish)).unlink()
 
 
-def _named(text: str) -> SecretName | None:
+def secret_named(text: str) -> SecretName | None:
+    """Return the secret that a file of this name holds, or None if it is another kind of file."""
     match = _SECRET.fullmatch(text)
     if match is None:
         return None

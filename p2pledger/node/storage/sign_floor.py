@@ -3,7 +3,8 @@
 The file lies next to the keys, and records which vote journal the key signs with and how far that journal has got
 (P19). With an emptied, foreign or outdated journal, the key could vote a second time in the same slot. The sign floor
 detects this, and the node then refuses to start until the operator explicitly accepts the risk. The journal is normally
-ahead of the floor, which is raised only periodically and never lowered.
+ahead of the floor, which is raised only periodically. Only rebuilding the journal lowers it
+(`maintenance/vote_journal.py`).
 
 A starting node asks its peers what it has signed. Until enough have answered, a second file records what the journal
 knew at the first such start (P20).
@@ -166,6 +167,13 @@ class SignFloor:
         """
         assert self._floor is not None, "adopt a journal before it is found to be old"
         self._write(self._floor.forgetting(HighWaterMark(height, epoch, view)))
+
+    def note_rebuilt(self, tip: Height, view: View, epoch: Epoch) -> None:
+        """End the key's silence, because its rebuilt journal asks for a view in which it has not signed."""
+        assert self._floor is not None, "adopt a journal before it is rebuilt"
+        mark = HighWaterMark(tip, epoch, view)
+        self.note_first_start(None)
+        self._write(Floor(self._floor.identity, mark, mark))
 
     def close(self, chain: ChainId) -> None:
         """Record that this key must never sign on this chain again, even with a new journal. This is idempotent."""

@@ -217,3 +217,10 @@ def test_clocks_are_not_blamed_where_blocks_can_go_on(condition: Condition) -> N
 def test_a_node_that_waits_for_its_disk_is_not_ready_and_blames_nobody_else(condition: Condition) -> None:
     trouble = only(replace(condition, still_ms=HOUR_MS, is_paused=True))
     assert (trouble.kind, trouble.breaks) == (ProblemKind.DISK_SLOW, Check.CAUGHT_UP)
+
+
+@pytest.mark.parametrize(("count", "quorum", "must_act"), [(1, 1, True), (2, 2, True), (3, 2, False), (4, 3, False)])
+def test_a_silent_node_is_told_to_wait_only_if_the_others_are_a_quorum(count: int, quorum: int, must_act: bool) -> None:
+    seen = sorted(WELL.seen, key=lambda one: one.node != WELL.node)[:count]
+    remedy = only(replace(WELL, silent_up_to=(80, 4), seen=tuple(seen), quorum=quorum)).remedy
+    assert ("node rebuild-journal" in remedy, "and wait" in remedy) == (must_act, not must_act)
