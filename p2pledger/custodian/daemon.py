@@ -45,6 +45,7 @@ from p2pledger.custodian.service.request_rules import is_answered_in_outages
 from p2pledger.custodian.staff.console_key import console_key
 from p2pledger.custodian.two_machines.machines import require_same_records
 from p2pledger.custodian.two_machines.upkeep import StoreFacts, Upkeep
+from p2pledger.custodian.writes.merged_labels import RELABEL_EVERY_S
 from p2pledger.custodian.writes.replica_backlog import SEND_EVERY_S, ReplicaBacklog
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
@@ -388,6 +389,9 @@ class VaultProcess:
         dispatcher, staff = self._dispatcher, self._dispatcher.staff
         jobs: dict[str, list[Job]] = {
             "enrolment sender": [dispatcher.patients.send_always],
+            "merged labels": [
+                partial(repeat, "merged labels", RELABEL_EVERY_S, dispatcher.merged_labels.relabel_waiting)
+            ],
             "patient survey": [partial(repeat, "patient survey", SURVEY_EVERY_S, self._survey)],
             "emergency openings": [dispatcher.summaries.anchor_always],
             "staff checks": [staff.check_always, staff.suspend_deactivated_always, staff.retry_deferred_forever],

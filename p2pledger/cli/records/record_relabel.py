@@ -68,8 +68,8 @@ def relabel(
         )
     vault = vault_of(connection, connection.organisation())
     find = partial(relabelling.relabelled, also_less=True) if also_less else relabelling.reinherited
-    judge = partial(find, vault, judges=labels_of(connection).policy(), tells_reasons=knows_versions)
     run = RenewalRun(connection, vault, _people(vault, pid), progress_bar)
+    judge = partial(find, vault, judges=labels_of(connection).policy(), tells_reasons=knows_versions, merged=run.merged)
     changed, may_lose = run.judge_all(judge), also_less or less_inherited
     found = [one for one in changed if may_lose or one.is_more_sensitive]
     if withhold:

@@ -1,7 +1,8 @@
 """Label records together with the chart that a vault holds, so that no label depends on the order of arrival.
 
 A manifest has neither a record's references nor the reasons for its labels, so the records are decrypted and judged
-again. The rule itself is in `fhir.inheritance`. Storing the result is left to `relabelling`.
+again. The rule itself is in `fhir.inheritance`. Storing the result is left to `relabelling`. Merged charts count
+as one.
 """
 
 import json
@@ -94,6 +95,8 @@ class ChartLabeller:
     vault: Vault
     judges: LabellingPolicy
     cache: FactCache = field(default_factory=FactCache)
+    merged: Mapping[bytes, Sequence[bytes]] = field(default_factory=dict)
+    """By pid, the other identities that a patient is merged with."""
 
     def arrival(self, pid: bytes, items: Sequence[ExtractedResource], replaced: Collection[RecordRef]) -> Arrival:
         """Label incoming records as if they had come in one file with the chart, less the records that they replace.
@@ -105,15 +108,21 @@ class ChartLabeller:
         # Under the narrow rule, a stay passes its diagnoses on without being sensitive itself.
         if has_carriers := self.judges.is_narrow and bool(chart.latest):
             chart = self._chart(pid, replaced, _may_pass_on)
-        labels = self._spread([*incoming, *self._held(chart, unreadable)])
+        labels = self._spread(pid, [*incoming, *self._held(chart, unreadable)])
         heirs = []
         may_pass_on = any(labels[: len(incoming)]) or (has_carriers and any(one.links.is_stay for one in incoming))
         if may_pass_on and (chart := self._chart(pid, replaced, lambda _: True)).latest:
-            labels = self._spread([*incoming, *self._held(chart, unreadable)])
-            today = zip(chart.latest, map(by_reason, labels[len(incoming) :]), strict=True)
-            heirs = [(one, found) for one, found in today if not covers(one[1].labels, found)]
+            labels = self._spread(pid, [*incoming, *self._held(chart, unreadable)])
+            heirs = _heirs(chart, labels[len(incoming) :])
         judged = LabellingResult.of(incoming, labels[: len(incoming)])
         return Arrival(judged, heirs, frozenset(unreadable), chart.relabelled)
+
+    def merge(self, pid: bytes) -> Arrival:
+        """Return what follows for the stored records from the merges of a chart. Without labels, none is opened."""
+        chart, unreadable = self._chart(pid, (), lambda _: True), set[RecordRef]()
+        is_needed = any(_is_sensitive(entry) for _, entry in chart.latest)
+        heirs = _heirs(chart, self._spread(pid, self._held(chart, unreadable))) if is_needed else []
+        return Arrival(LabellingResult.of([], []), heirs, frozenset(unreadable), chart.relabelled)
 
     def without_reason(self, stored: Stored) -> set[Label]:
         """Return the labels of a stored record that no edit removes, because nothing in the record gives them today."""
@@ -127,7 +136,8 @@ class ChartLabeller:
         """Return a chart's records with the labels that they would get today. Raises as `Vault.open_record` does."""
         chart = self._chart(pid, (), lambda _: True)
         facts = self._held(chart, None) if keeps_unexplained else self._facts(chart.latest, None)
-        return list(zip(chart.latest, self._spread(facts), strict=True))
+        found = zip(chart.latest, self._spread(pid, facts), strict=True)
+        return [(stored, labels) for stored, labels in found if stored[0].pid == pid]
 
     def stays(self, pid: bytes) -> ChartStays:
         """Return what is needed to reduce a chart's stays. A label that no diagnosis explains stays on them."""
@@ -146,14 +156,18 @@ class ChartLabeller:
         least = {refs[at]: labels for at, labels in found.reduced.items()}
         return ChartStays(graph, found.labels, least, {*compress(refs, unknown)})
 
-    def _spread(self, facts: Sequence[RecordFacts]) -> list[set[Label]]:
-        return spread(facts, is_wide=self.judges.is_wide, is_narrow=self.judges.is_narrow)
+    def _spread(self, pid: bytes, facts: Sequence[RecordFacts]) -> list[set[Label]]:
+        labels = spread(facts, is_wide=self.judges.is_wide, is_narrow=self.judges.is_narrow)
+        if not self.merged.get(pid):
+            return labels
+        shared = {label for one in facts for label in one.of_person}
+        return [own | shared if one.links.kind == "Patient" else own for one, own in zip(facts, labels, strict=True)]
 
     def _chart(self, pid: bytes, replaced: Collection[RecordRef], is_wanted: Callable[[ManifestEntry], bool]) -> _Chart:
         found, relabelled = dict[RecordRef, Stored](), set[bytes]()
         revised, copied = set(replaced), set[RecordRef]()
         copies = defaultdict[RecordRef, list[ManifestEntry]](list)
-        for manifest in self.vault.chart(pid):
+        for manifest in (one for member in (pid, *self.merged.get(pid, ())) for one in self.vault.chart(member)):
             for entry in manifest.entries:
                 if entry.resource_type == "Encounter" and entry.original:
                     copies[entry.original].append(entry)
@@ -218,6 +232,11 @@ class ChartLabeller:
             resource["securityLabel"] = [coding_of(label) for label in plain(entry.labels)]
             resource["context"] = {"encounter": [{"reference": encounter_name(entry.encounter or "")}]}
         return ExtractedResource(index, json.dumps(resource).encode(), resource, media_type=entry.media_type)
+
+
+def _heirs(chart: _Chart, labels: Sequence[set[Label]]) -> list[tuple[Stored, tuple[str, ...]]]:
+    today = zip(chart.latest, map(by_reason, labels), strict=True)
+    return [(one, found) for one, found in today if not covers(one[1].labels, found)]
 
 
 def stated_file(data: bytes) -> dict[str, Any]:

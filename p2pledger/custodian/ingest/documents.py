@@ -118,7 +118,7 @@ async def ingest_document(
     if standing is not None:
         (item,) = Corrections(vault, patient.pid, origin, standing).protected([item], OriginResolver())
     replaced = () if standing is None else standing.replaced_by([item])
-    arrival = ChartLabeller(vault, origin.judges).arrival(patient.pid, [item], replaced)
+    arrival = ChartLabeller(vault, origin.judges, merged=origin.merged).arrival(patient.pid, [item], replaced)
     prepared = prepare_document(item, origin, patient, standing, origin.as_stored(arrival.judged))
     await heirs.relabel(ledger, patient, arrival, prepared.manifest.revisions.values())
     return prepared, await commit_document(ledger, vault, prepared, standing, heirs.replicas)

@@ -20,7 +20,8 @@ from p2pledger.custodian.ingest.chain_steps import (
 )
 from p2pledger.custodian.ingest.documents import ingest_document
 from p2pledger.custodian.ingest.fhir_patients import IncomingPatient, Mismatch, chart_mismatch
-from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
+from p2pledger.custodian.ingest.heirs import HeirRelabeller
+from p2pledger.custodian.ingest.merged_charts import locked_charts
 from p2pledger.custodian.ingest.pipeline import IngestRun
 from p2pledger.custodian.ingest.registration import Registration
 from p2pledger.custodian.ingest.seal import PreparedBatch
@@ -97,7 +98,8 @@ class FileIngest:
         self.operator.show_records(vault, charts, run)
         if self.one_time:
             batches = [*(one.batch_id for one, _ in run.committed), *run.known]
-            versions = undeposited_versions(connection, vault, [one.pid for one in people.values()], batches)
+            pids = [*(one.pid for one in people.values()), *run.heirs.merged_charts]
+            versions = undeposited_versions(connection, vault, pids, batches)
             deposit_all(connection, vault, [*batches, *versions])
 
     def store_document(self, item: ExtractedResource, file_name: str, given: GivenPatient) -> None:
@@ -111,13 +113,14 @@ class FileIngest:
 
         async def commit(ledger: LedgerClient) -> tuple[PreparedBatch, Receipt]:
             await register_replica_holders(connection, ledger)
-            async with open_locks(home).hold(CHART_LOCK, patient.pid):
+            async with locked_charts(open_locks(home), ledger, [patient.pid]) as merged:
+                heirs.origin = replace(origin, merged=merged)
                 return await ingest_document(ledger, item, patient, heirs)
 
         made, receipt = connection.ask(connection.organisation().account, commit)
         self.operator.show_document(made, receipt, heirs)
         if self.one_time:
-            versions = undeposited_versions(connection, vault, [patient.pid])
+            versions = undeposited_versions(connection, vault, [patient.pid, *heirs.merged_charts])
             deposit_all(connection, vault, [made.operation.batch_id, *versions])
 
     def _confirm_patients(self, vault: Vault, charts: Charts, chosen: Mapping[str, GivenPatient], source: str) -> None:

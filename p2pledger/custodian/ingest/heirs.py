@@ -12,6 +12,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.chart_labels import Arrival
 from p2pledger.custodian.ingest.commit import capsules_of, commit_missing, keep_and_commit
+from p2pledger.custodian.ingest.merged_charts import for_merged_chart
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
@@ -26,11 +27,6 @@ from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Vault
 from p2pledger.wallet.keyring import Patient
 
-CHART_LOCK = "ingest"
-"""The kind of lock that is held for a pid from labelling until commit, so that no two arrivals miss each
-other.
-"""
-
 
 @dataclass(slots=True)
 class HeirRelabeller:
@@ -43,13 +39,15 @@ class HeirRelabeller:
     withheld: int = 0
     """The number of records that could not get a new version, and that no reader is given instead."""
     unreadable: set[RecordRef] = field(default_factory=set)
+    merged_charts: set[bytes] = field(default_factory=set)
+    """The pids of the merged charts that have had heirs."""
 
     async def relabel(
         self, ledger: LedgerClient, patient: Patient, arrival: Arrival, superseded: Collection[RecordRef] = ()
     ) -> list[Manifest]:
-        """Commit new versions of the heirs that are not about to be `superseded` anyway, and return their batches.
+        """Commit new versions of the heirs that are not about to be `superseded` anyway, also in merged charts.
 
-        Raises as `keep_and_commit` does.
+        Return the new batches of this patient's own chart. Raises as `keep_and_commit` does.
         """
         self.unreadable |= arrival.unreadable
         found = [Relabelled(*stored, labels) for stored, labels in arrival.heirs]
@@ -57,9 +55,19 @@ class HeirRelabeller:
         needed = sorted({*arrival.relabelled_before, *(one.batch.batch_id for one in heirs)})
         interrupted = [one for one in needed if await ledger.current(state_keys.batch(one)) is None]
         await commit_missing(ledger, self.vault, interrupted, self.replicas)
-        if not heirs:
+        for pid in sorted({one.batch.pid for one in heirs} - {patient.pid}):
+            self.merged_charts.add(pid)
+            await self._renew(ledger, await for_merged_chart(ledger, self.origin, pid), heirs, arrival)
+        return await self._renew(ledger, (self.origin, patient), heirs, arrival)
+
+    async def _renew(
+        self, ledger: LedgerClient, chart: tuple[IngestContext, Patient], found: Sequence[Relabelled], arrival: Arrival
+    ) -> list[Manifest]:
+        """Commit new versions of those heirs that are in one chart, and return their batches."""
+        origin, patient = chart
+        if not (heirs := [one for one in found if one.batch.pid == patient.pid]):
             return []
-        origin = replace(self.origin, capsules=await capsules_for(ledger, self.origin, heirs))
+        origin = replace(origin, capsules=await capsules_for(ledger, origin, heirs))
         stuck = {one.ref for one in heirs if not _can_renew(one, origin, arrival)}
         await trio.to_thread.run_sync(
             self._withhold, [one.ref for one in heirs if one.ref in stuck and one.entry.capsule]

@@ -75,6 +75,8 @@ class RecordFacts:
     is_unjudged: bool
     files: FileLinks | None = None
     """Its server and its links to files, if it is a Binary or refers to one."""
+    of_person: frozenset[Label] = frozenset()
+    """A Patient's security labels, which the Patients of merged charts share."""
 
 
 def spread(
@@ -215,8 +217,15 @@ class LabellingPolicy:
             links = RecordLinks.of(item)
             has_files = links.kind == "Binary" or any(kind == "Binary" for kind, _ in links.references)
             files = FileLinks.of(item.resource, source_of(item)) if has_files else None
-            found.append(RecordFacts(links, own, self.direct_labels(item, answer, own), is_unjudged, files))
+            direct = self.direct_labels(item, answer, own)
+            found.append(RecordFacts(links, own, direct, is_unjudged, files, self.person_labels(item)))
         return found
+
+    def person_labels(self, item: ExtractedResource) -> frozenset[Label]:
+        """Return the labels in a Patient's `meta`. They are about the person, so they hold for her duplicates too."""
+        if item.resource_type != "Patient":
+            return frozenset()
+        return frozenset(marks({"meta": item.resource.get("meta")}, tag_labels(self.tables)) - {"N"})
 
     def own_labels(self, item: ExtractedResource, answer: Labels | None) -> tuple[set[Label], bool]:
         """Return a record's labels from its clinical codes, security tags and files, and the program's `answer`.

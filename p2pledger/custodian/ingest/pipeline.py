@@ -1,7 +1,7 @@
 """Ingest charts into the vault and the ledger, one batch at a time. An interrupted run resumes where it stopped."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -12,8 +12,9 @@ from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.commit import commit_kept, commit_missing, keep_and_commit
 from p2pledger.custodian.ingest.corrections import Corrections
-from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
+from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingResult
+from p2pledger.custodian.ingest.merged_charts import locked_charts
 from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
@@ -72,7 +73,8 @@ class IngestRun:
         total, done = sum(map(charts.records, people)), 0
         knows_versions = await has_operation(ledger, RecordSupersede)
         for name, patient in people.items():
-            async with nullcontext() if self._locks is None else self._locks.hold(CHART_LOCK, patient.pid):
+            async with locked_charts(self._locks, ledger, [patient.pid]) as merged:
+                self._labeller = replace(self._labeller, merged=merged)
                 standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
                 corrections = Corrections(self._vault, patient.pid, self._origin, standing)
                 parts, sealed = corrections.in_parts(charts.parts(name)), partial(_from, progress, done, total)

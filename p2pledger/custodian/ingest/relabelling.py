@@ -11,6 +11,7 @@ from pathlib import Path
 
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.ingest.merged_charts import Merged
 from p2pledger.health.fhir.sensitivity import by_reason, covers, plain, restricted
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.errors import Rejected
@@ -48,15 +49,21 @@ class Relabelled:
 
 
 def relabelled(
-    vault: Vault, pid: bytes, judges: LabellingPolicy, *, tells_reasons: bool = False, also_less: bool = False
+    vault: Vault,
+    pid: bytes,
+    judges: LabellingPolicy,
+    *,
+    tells_reasons: bool = False,
+    also_less: bool = False,
+    merged: Merged | None = None,
 ) -> Iterator[Relabelled]:
     """Yield the records that would be more sensitive if the patient's whole chart were ingested today as one file.
 
     With `also_less`, also yield those that would be less sensitive. A person must review these, because a label that
-    was on the Bundle and not on the record is no longer visible. `tells_reasons` is as in `seal.IngestContext`. Raises
-    as `Vault.open_record` does.
+    was on the Bundle and not on the record is no longer visible. `tells_reasons` is as in `seal.IngestContext`, and so
+    is `merged`. Raises as `Vault.open_record` does.
     """
-    today = ChartLabeller(vault, judges).today(pid, keeps_unexplained=not also_less)
+    today = ChartLabeller(vault, judges, merged=merged or {}).today(pid, keeps_unexplained=not also_less)
     for (manifest, entry), found in today:
         one = Relabelled(manifest, entry, by_reason(found) if tells_reasons else restricted(found))
         if not covers(entry.labels, by_reason(found)) or (also_less and not covers(one.labels, entry.labels)):
@@ -75,12 +82,16 @@ def may_need_labels(vault: Vault, pid: bytes, judges: LabellingPolicy) -> bool:
         return True
 
 
-def reinherited(vault: Vault, pid: bytes, judges: LabellingPolicy, *, tells_reasons: bool) -> Iterator[Relabelled]:
+def reinherited(
+    vault: Vault, pid: bytes, judges: LabellingPolicy, *, tells_reasons: bool, merged: Merged | None = None
+) -> Iterator[Relabelled]:
     """Yield the records that would be more sensitive today, and those that no longer inherit one of their labels.
 
     Unlike with `relabelled`, a record keeps every label that cannot be traced to another record. Raises like it.
     """
-    for (manifest, entry), found in ChartLabeller(vault, judges).today(pid, keeps_unexplained=True):
+    for (manifest, entry), found in ChartLabeller(vault, judges, merged=merged or {}).today(
+        pid, keeps_unexplained=True
+    ):
         loses = not covers(restricted(found), (label.upper() for label in entry.labels))
         if loses or not covers(entry.labels, by_reason(found)):
             yield Relabelled(manifest, entry, by_reason(found) if tells_reasons else restricted(found))

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.commit import commit_missing, keep_and_commit
-from p2pledger.custodian.ingest.heirs import CHART_LOCK
+from p2pledger.custodian.ingest.merged_charts import CHART_LOCK, locked_charts
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import IngestContext
@@ -89,6 +89,7 @@ class Renewal:
         """Commit the reduced copies of stays that are missing or outdated, and return their number."""
         count, copies = 0, replace(copies, replicas=self.replicas)
         for patient in self.patients.values():
-            async with self.locks.hold(CHART_LOCK, patient.pid):
+            async with locked_charts(self.locks, ledger, [patient.pid]) as merged:
+                copies = replace(copies, labeller=replace(copies.labeller, merged=merged))
                 count += sum(len(one.entries) for one in await copies.renew(ledger, self.origin, patient))
         return count

@@ -5,7 +5,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cached_property, partial
 
 from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient
@@ -16,10 +16,12 @@ from p2pledger.custodian.ingest import resealing
 from p2pledger.custodian.ingest.chain_steps import ProgressBar, deposit_all, origin_of, undeposited_versions
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.label_files import open_labels
+from p2pledger.custodian.ingest.merged_charts import Merged
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.renewal import Judge, Renewal, by_patient, commit_interrupted
 from p2pledger.custodian.ingest.stay_copies import StayCopies
-from p2pledger.custodian.service.database import open_locks
+from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.service.database import custodian_of, open_locks, open_tables
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.records.vault import Vault
@@ -35,7 +37,7 @@ def supports_versions(connection: Connector) -> bool:
     return connection.ask(connection.organisation().account, work)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class RenewalRun:
     """Gives the records of some patients new versions."""
 
@@ -45,6 +47,14 @@ class RenewalRun:
     progress_bar: ProgressBar
     one_time: bool = False
     """Whether new versions get one-time secrets instead of the threshold key."""
+
+    @cached_property
+    def merged(self) -> Merged:
+        """The merges of these patients. The custodian's database has them, so that a preview needs no node."""
+        home = self.connection.home()
+        with open_tables(home, custodian_of(home)).reading() as rows:
+            merges = MergeRows(rows)
+            return {pid: merges.group(pid) for pid in merges.with_duplicates(self.people)}
 
     def judge_all(self, judge: Judge) -> list[Relabelled]:
         """Return the records whose labels would change."""
@@ -120,7 +130,8 @@ class RenewalRun:
             self.connection.session.say(f"{counted(count, 'stay has', 'stays have')} a new reduced copy")
 
     def _stay_copies(self) -> StayCopies:
-        return StayCopies(ChartLabeller(self.vault, open_labels(self.connection.home()).policy()))
+        policy = open_labels(self.connection.home()).policy()
+        return StayCopies(ChartLabeller(self.vault, policy, merged=self.merged))
 
     def _renewal(self, found: Sequence[Relabelled], *, without_release: bool = False) -> Renewal:
         home, given = self.connection.home(), {one.batch.pid.hex(): (one.batch.pid, None) for one in found}

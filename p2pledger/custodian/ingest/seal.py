@@ -162,6 +162,8 @@ class IngestContext:
     """By pid, the periods that consents exclude (`exclusions.excluded_months`)."""
     consents: Mapping[bytes, Sequence[Consent]] = field(default_factory=dict)
     """By pid, the consents from which those two follow."""
+    merged: Mapping[bytes, Sequence[bytes]] = field(default_factory=dict)
+    """By pid, the other identities whose records count as part of the chart when labels are inherited."""
 
     @property
     def month(self) -> int:

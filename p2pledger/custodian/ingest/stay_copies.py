@@ -16,6 +16,7 @@ from p2pledger.custodian.ingest.chart_labels import ChartLabeller, ChartStays
 from p2pledger.custodian.ingest.commit import commit_missing, keep_and_commit
 from p2pledger.custodian.ingest.heirs import capsules_for, not_erased
 from p2pledger.custodian.ingest.kept_labels import may_be_labelled_bundle
+from p2pledger.custodian.ingest.merged_charts import for_merged_chart
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import IngestContext
@@ -43,7 +44,16 @@ class StayCopies:
     replicas: Replicas | None = None
 
     async def renew(self, ledger: LedgerClient, origin: IngestContext, patient: Patient) -> list[Manifest]:
-        """Commit the copies that a locked chart lacks, and return their batches. Raises as `keep_and_commit` does."""
+        """Commit the copies that a locked chart and its merged ones lack, and return their batches.
+
+        Raises as `keep_and_commit` does.
+        """
+        made = await self._renew_chart(ledger, origin, patient)
+        for pid in self.labeller.merged.get(patient.pid, ()):
+            made += await self._renew_chart(ledger, *await for_merged_chart(ledger, origin, pid))
+        return made
+
+    async def _renew_chart(self, ledger: LedgerClient, origin: IngestContext, patient: Patient) -> list[Manifest]:
         vault, made = self.labeller.vault, list[Manifest]()
         chart = await trio.to_thread.run_sync(lambda: [*vault.chart(patient.pid)])
         wanted = await not_erased(ledger, await trio.to_thread.run_sync(self.wanted, chart))

@@ -20,6 +20,8 @@ UNSENT = "merges to send"
 """The pairs whose state the chain has yet to confirm, by `Duplicate.key`."""
 _KEPT_APART = "separations lost in a restore"
 """The pairs that a replayed admission message must not merge again, by `Duplicate.key`."""
+TO_RELABEL = "merges to relabel"
+"""One pid of each merged pair whose vault records have yet to inherit each other's labels, by `Duplicate.key`."""
 
 
 class TooManyMerged(InvalidInput):
@@ -111,6 +113,7 @@ class MergeRows:
             pair = self._pair(pid, other)
             if self.rows.get(UNSENT, pair.key) is None:
                 self._put(replace(pair, decision=other in direct))
+                self.rows.put(TO_RELABEL, {pair.key: pair.first})
 
     def keep_apart(self, pid: bytes, other: bytes) -> None:
         """Take over a separation from after the backup, so that whatever caused the merge cannot repeat it."""
@@ -136,6 +139,8 @@ class MergeRows:
     def confirm(self, sent: Duplicate) -> None:
         """Note that the chain has this state of a pair. If the pair has changed meanwhile, it is sent again."""
         pair = self._pair(sent.first, sent.second)
+        if sent.is_merged:
+            self.rows.put(TO_RELABEL, {pair.key: pair.first})
         if pair.is_merged == sent.is_merged:
             self.rows.delete(UNSENT, [pair.key])
         else:

@@ -53,6 +53,7 @@ from p2pledger.custodian.staff.registration import Staff
 from p2pledger.custodian.wallet_recovery.spare_keys import SpareKeys
 from p2pledger.custodian.wallet_recovery.wallet_copies import WalletCopies
 from p2pledger.custodian.writes.intake import RecordIntake
+from p2pledger.custodian.writes.merged_labels import MergedLabels
 from p2pledger.custodian.writes.misfiled_records import MisfiledRecords
 from p2pledger.custodian.writes.numbered_records import find_numbered
 from p2pledger.health import state_keys
@@ -245,6 +246,7 @@ class CustodianDispatcher:
         self._intake = RecordIntake(
             ledger, vault, replicas, custodian, self._people, label_files, misfiled, wholes=self._lists.wholes
         )
+        self.merged_labels = MergedLabels(tables, self._intake)
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._readers = ReaderDirectory(ledger)
         self.filters = RecordFilters(self._readers, self._lists, AccessScopes(tables), SearchableElements(vault))

@@ -4,9 +4,11 @@ The same records always give the same batch ids. A request that is retried after
 earlier work and gets the same reply. Stored records that inherit from the new ones are relabelled first (`heirs`).
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import structlog
 import trio
@@ -18,9 +20,10 @@ from p2pledger.custodian.ingest.chart_labels import Arrival, ChartLabeller, Fact
 from p2pledger.custodian.ingest.commit import capsules_of, commit_missing
 from p2pledger.custodian.ingest.context import ingest_context
 from p2pledger.custodian.ingest.corrections import Corrections
-from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
+from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.ingest.labelling import LabellingResult
+from p2pledger.custodian.ingest.merged_charts import Merged, locked_charts
 from p2pledger.custodian.ingest.reingest import ChartComparison, supersede_operations
 from p2pledger.custodian.ingest.seal import (
     IngestContext,
@@ -80,6 +83,14 @@ class _PlannedBatches:
     arrivals: list[tuple[Patient, Arrival]] = field(default_factory=list)
 
 
+class _Incoming(NamedTuple):
+    """A request's records for one chart."""
+
+    patient: Patient
+    part: ChartPart
+    comparison: ChartComparison
+
+
 @dataclass(frozen=True, slots=True)
 class RecordIntake:
     """The handler for one organisation's ingest requests."""
@@ -101,12 +112,10 @@ class RecordIntake:
 
         Raises Rejected, Refused or InvalidInput if nothing was ingested, and Unavailable if the outcome is unknown.
         """
-        async with self._slots, AsyncExitStack() as stack:
-            for pid in sorted({pid for _, pid in request.patients}):
-                await stack.enter_async_context(self._locked(pid))
+        async with self._slots, self._locked(*(pid for _, pid in request.patients)) as merged:
             charts = await trio.to_thread.run_sync(_read, request)
             patients = {name: await self._patient(pid) for name, pid in request.patients}
-            context = await self._ingest_context(request, list(patients.values()))
+            context = await self._ingest_context(request, list(patients.values()), merged)
             found = await trio.to_thread.run_sync(self._plan_batches, charts, patients, context)
             await self._relabel_heirs(found, context)
             await trio.to_thread.run_sync(self._store, found)
@@ -119,9 +128,9 @@ class RecordIntake:
     async def revise(self, request: ReviseRecord | CorrectRecord | PatchRecord) -> TakenReply:
         """Ingest a record as the next version of another. Raises like `take`; see also `ReviseRecord`."""
         _, pid = request.patient
-        async with self._slots, self._locked(pid):
+        async with self._slots, self._locked(pid) as merged:
             patient = await self._patient(pid)
-            context = await self._ingest_context(TakeIn(b"", (request.patient,)), [patient])
+            context = await self._ingest_context(TakeIn(b"", (request.patient,)), [patient], merged)
             if not context.tells_reasons:
                 raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
             labeller = self._labeller(context)
@@ -184,19 +193,31 @@ class RecordIntake:
 
     async def finish(self, pid: bytes, batches: Collection[bytes]) -> None:
         """Finish any interrupted write of these batches, before their records are said to exist. Raises like `take`."""
-        async with self._slots, self._locked(pid):
+        async with self._slots, self._locked(pid) as merged:
             await self._commit(_PlannedBatches(relied_on={*batches}))
             patient = await self._patient(pid)
-            await self._renew_copies(await self._ingest_context(TakeIn(b"", ()), [patient]), patient)
+            await self._renew_copies(await self._ingest_context(TakeIn(b"", ()), [patient], merged), patient)
+
+    async def relabel_merged(self, pid: bytes) -> None:
+        """Relabel the records that inherit across the merges of a chart. Raises like `take`."""
+        async with self._slots, self._locked(pid) as merged:
+            filled = await trio.to_thread.run_sync(lambda: [one for one in merged if any(self.vault.chart(one))])
+            if len(filled) < 2:  # As at a hospital without a vault, which may have no threshold key either.
+                return
+            patient = await self._patient(pid)
+            context = await self._ingest_context(TakeIn(b"", ()), [patient], merged)
+            arrival = await trio.to_thread.run_sync(self._labeller(context).merge, pid)
+            await self._relabel_heirs(_PlannedBatches(arrivals=[(patient, arrival)]), context)
+            await self._renew_copies(context, patient)
 
     async def part(self, request: TakeFilePart) -> TakenReply:
         """Ingest one part of a large file. Raises like `take`."""
         charts = await trio.to_thread.run_sync(_read, request.records)
         name, records, place = await trio.to_thread.run_sync(_listing_part, charts, request.name)
         pid = dict(request.records.patients)[name]
-        async with self._slots, self._locked(pid):
+        async with self._slots, self._locked(pid) as merged:
             patient = await self._patient(pid)
-            context = await self._ingest_context(request.records, [patient])
+            context = await self._ingest_context(request.records, [patient], merged)
             found = await trio.to_thread.run_sync(self._plan_part, request, (records, place), patient, context)
             await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
@@ -221,9 +242,9 @@ class RecordIntake:
             found.fresh.append(prepare_part(replace(part, judged=judged), context, patient))
         return found
 
-    def _locked(self, pid: bytes) -> AbstractAsyncContextManager[None]:
-        """Lock a chart, so that the version that a record supersedes cannot change during a request."""
-        return self.people.tables.locks.hold(CHART_LOCK, pid)
+    def _locked(self, *pids: bytes) -> AbstractAsyncContextManager[Merged]:
+        """Lock charts, so that the version that a record supersedes cannot change during a request."""
+        return locked_charts(self.people.tables.locks, self.ledger(), pids)
 
     def _plan_revision(self, part: ChartPart, patient: Patient, context: IngestContext) -> _PlannedBatches:
         """Prepare a new version. Raises Rejected: E_NOT_FOUND for a wrong earlier record, E_STATE if it is outdated."""
@@ -242,29 +263,27 @@ class RecordIntake:
         self.misfiled.check_revised(patient.pid, item, earlier)
         source = chart[earlier.batch_id].sources.get(earlier.index, "")
         found = _PlannedBatches([batch_id], relied_on={earlier.batch_id})
-        labelled = self._labelled(replace(part, sources={0: source}), patient, context, {earlier}, found)
-        assert labelled.judged is not None
-        if not covers(labelled.judged.labels[0], held.labels):
-            kept = self._labeller(context).without_reason((chart[earlier.batch_id], held))
-            labelled = replace(labelled, judged=labelled.judged.with_labels({0: kept}))
-        found.fresh.append(prepare_part(labelled, context, patient))
+        judged = self._labelled(part.items, patient, context, {earlier}, found)
+        if not covers(judged.labels[0], held.labels):
+            judged = judged.with_labels({0: self._labeller(context).without_reason((chart[earlier.batch_id], held))})
+        found.fresh.append(prepare_part(replace(part, sources={0: source}, judged=judged), context, patient))
         return found
 
     def _labeller(self, context: IngestContext) -> ChartLabeller:
-        return ChartLabeller(self.vault, context.judges, self._facts)
+        return ChartLabeller(self.vault, context.judges, self._facts, context.merged)
 
     def _labelled(
         self,
-        part: ChartPart,
+        items: Sequence[ExtractedResource],
         patient: Patient,
         context: IngestContext,
         replaced: Collection[RecordRef],
         found: _PlannedBatches,
-    ) -> ChartPart:
-        """Return the part with its labels, and add its effect on the stored records to the plan."""
-        arrival = self._labeller(context).arrival(patient.pid, part.items, replaced)
+    ) -> LabellingResult:
+        """Return the labels of incoming records, and add their effect on the stored records to the plan."""
+        arrival = self._labeller(context).arrival(patient.pid, items, replaced)
         found.arrivals.append((patient, arrival))
-        return replace(part, judged=context.as_stored(arrival.judged))
+        return context.as_stored(arrival.judged)
 
     async def _relabel_heirs(self, found: _PlannedBatches, context: IngestContext) -> None:
         heirs = HeirRelabeller(self.vault, context, self.replicas)
@@ -287,16 +306,17 @@ class RecordIntake:
         with self.people.tables.reading() as rows:
             return EnrolmentRows(rows, self.custodian).was_enrolled_here(pid)
 
-    async def _ingest_context(self, request: TakeIn, patients: Sequence[Patient]) -> IngestContext:
+    async def _ingest_context(self, request: TakeIn, patients: Sequence[Patient], merged: Merged) -> IngestContext:
         ledger = self.ledger()
         capsules = await capsules_of(ledger)
         if capsules is None:
             raise Unavailable("there is no threshold key yet, so no reader could decrypt these records; try later")
         policy = await trio.to_thread.run_sync(self.labels.policy)
-        return await ingest_context(ledger, self.vault, self.custodian, policy, patients, capsules, request.source)
+        context = await ingest_context(ledger, self.vault, self.custodian, policy, patients, capsules, request.source)
+        return replace(context, merged=merged)
 
     def _plan_batches(self, charts: Charts, patients: dict[str, Patient], context: IngestContext) -> _PlannedBatches:
-        found, arriving = _PlannedBatches(), dict[bytes, list[ExtractedResource]]()
+        found, by_person = _PlannedBatches(), defaultdict[bytes, list[_Incoming]](list)
         for name in charts.patients:
             patient = patients[name]
             comparison = ChartComparison(self.vault, patient.pid, context, knows_versions=context.tells_reasons)
@@ -312,18 +332,32 @@ class RecordIntake:
                     found.batches.append(batch_id)
                     continue
                 check_new_documents(self.vault, patient.pid, part.items)
-                arriving.setdefault(patient.pid, []).extend(part.items)
-                labelled = self._labelled(part, patient, context, comparison.replaced_by(part.items), found)
-                for number, portion in enumerate(comparison.portions(labelled)):
-                    if number:
-                        raise Rejected(Code.E_FHIR_INVALID, "several versions of one record: send one at a time")
-                    prepared = prepare_part(portion, context, patient)
-                    found.batches.append(prepared.operation.batch_id)
-                    found.fresh.append(prepared)
-                    comparison.add(prepared.manifest)
-            found.relied_on |= comparison.relied_on
+                first_pid = min([patient.pid, *context.merged[patient.pid]])
+                by_person[first_pid].append(_Incoming(patient, part, comparison))
+        arriving = dict[bytes, list[ExtractedResource]]()
+        for incoming in by_person.values():
+            self._plan_person(incoming, context, found)
+            for one in incoming:
+                arriving.setdefault(one.patient.pid, []).extend(one.part.items)
         self.misfiled.check_new(arriving)
         return found
+
+    def _plan_person(self, incoming: Sequence[_Incoming], context: IngestContext, found: _PlannedBatches) -> None:
+        """Add the batches of one person's charts to the plan. They are labelled together, since they may be merged."""
+        items = [item for one in incoming for item in one.part.items]
+        replaced = {ref for one in incoming for ref in one.comparison.replaced_by(one.part.items)}
+        judged, first = self._labelled(items, incoming[0].patient, context, replaced, found), 0
+        for patient, part, comparison in incoming:
+            labelled = replace(part, judged=judged.between(first, first + len(part.items)))
+            first += len(part.items)
+            for number, portion in enumerate(comparison.portions(labelled)):
+                if number:
+                    raise Rejected(Code.E_FHIR_INVALID, "several versions of one record: send one at a time")
+                prepared = prepare_part(portion, context, patient)
+                found.batches.append(prepared.operation.batch_id)
+                found.fresh.append(prepared)
+                comparison.add(prepared.manifest)
+            found.relied_on |= comparison.relied_on
 
     def _store(self, found: _PlannedBatches) -> None:
         for prepared in found.fresh:

@@ -96,7 +96,20 @@ class Authoriser:
         if requester is not None and query.is_emergency_read:
             return await self.directory.merged_in_emergency(patient, query.recorded_merges)
         visit = self._visit(query, requester, patient)
-        return await (self.leased.merged(visit) if visit and self.leased else self.directory.merged(patient)), []
+        others = await (self.leased.merged(visit) if visit and self.leased else self.directory.merged(patient))
+        group = (patient, *others)
+        query.found_merges.update({one: tuple(x for x in group if x != one) for one in group})
+        return others, []
+
+    async def _merged_for_labels(
+        self, query: RecordQuery, requester: Requester, patient: str, chart: PatientChart
+    ) -> tuple[str, ...]:
+        """Return the other ids from whose records a patient's can inherit labels. No merge means no request."""
+        if requester.purpose == "BTG":  # Labels then decide nothing.
+            return ()
+        if chart.rules.held.merged and not query.found_merges.get(patient):
+            await self.merged(query, requester, patient)
+        return query.found_merges.get(patient, ())
 
     async def has_new_links(
         self, query: RecordQuery, requester: Requester, patient: str, search: Hashable, results: Hashable
@@ -141,6 +154,7 @@ class Authoriser:
 
     async def predict(
         self,
+        query: RecordQuery,
         chart: PatientChart,
         requester: Requester,
         patient: str,
@@ -151,7 +165,9 @@ class Authoriser:
         labeller, withheld = self.labeller, set[str]()
         if items and labeller.upstream.traits.standing_notices:
             labeller = replace(labeller, upstream=labeller.upstream.noting(withheld))
-        prediction = await chart.predict(requester, await labeller.begin(patient, items, requester.purpose, shared))
+        merged = await self._merged_for_labels(query, requester, patient, chart) if items else ()
+        lookup = await labeller.begin(patient, items, requester.purpose, shared, merged)
+        prediction = await chart.predict(requester, lookup)
         # Only a visible record earns the warning. One that came with the lookups for a hidden record would reveal it.
         if withheld and any(withheld.intersection(REFERRERS.get(one.resource_type, ())) for one in prediction.items):
             return structs.replace(prediction, warnings=(*prediction.warnings, WITHHELD))
@@ -171,6 +187,8 @@ class Authoriser:
             chart = await self.chart(query, requester, patient, kind)
             if chart is None:
                 await self.not_found(requester, kind)
+            if merged := await self._merged_for_labels(query, requester, patient, chart):
+                lookup = await self.labeller.begin(patient, items, requester.purpose, merged=merged)
             prediction = await chart.predict(requester, lookup)
         if not prediction.items:
             await self.refuse_hidden(prediction)

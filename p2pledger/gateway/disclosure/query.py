@@ -49,6 +49,8 @@ class RecordQuery:
     """Whether Lists are searched by their ids alone, to find the patients on them. Such a List is never shown."""
     recorded_merges: dict[str, tuple[str, ...]] = field(default_factory=dict, compare=False)
     """The other ids of each patient whose links this emergency could not read, so that it waits for them only once."""
+    found_merges: dict[str, tuple[str, ...]] = field(default_factory=dict, compare=False)
+    """The other ids of each patient as this request last found them, so that labelling need not look for them again."""
 
     @property
     def named_purpose(self) -> str | None:

@@ -75,10 +75,13 @@ class Fetcher:
     """Makes the upstream requests for one answer. No method raises because a request has failed."""
 
     def __init__(
-        self, upstream: Upstream, patient: str, time_limit_s: float, listed_max: int, *, reads_files: bool
+        self, upstream: Upstream, patients: tuple[str, ...], time_limit_s: float, listed_max: int, *, reads_files: bool
     ) -> None:
-        """With `reads_files`, a file that cannot be searched for is downloaded to learn its security labels."""
-        self._upstream, self._patient, self._listed_max = upstream, patient, listed_max
+        """Look in the charts of these `patients`, which are the ids of one person.
+
+        With `reads_files`, a file that cannot be searched for is downloaded to learn its security labels.
+        """
+        self._upstream, self.patients, self._listed_max = upstream, patients, listed_max
         self._reads_files = reads_files
         self.shared: SharedLookups | None = None
         """The same reader's recent lookups in this chart, if the answer may use them."""
@@ -154,7 +157,7 @@ class Fetcher:
         """Find records that many patients of a list may refer to, such as their ward, once for all who wait."""
 
         async def find(wanted: Sequence[tuple[str, ...]]) -> dict[tuple[str, ...], _Named]:
-            joint = Fetcher(self._upstream, self._patient, inf, self._listed_max, reads_files=False)
+            joint = Fetcher(self._upstream, self.patients, inf, self._listed_max, reads_files=False)
             for batch in _batches({name for some in wanted for name in some}):
                 await joint._find_by_id(kind, batch)
             # A Bundle's security labels count for all its records, and could stem from another patient's ward.
@@ -269,11 +272,12 @@ class Fetcher:
         def choose(items: list[ExtractedResource]) -> list[ExtractedResource]:
             return [one for one in items if any(name in names for _, name in one.derived(referrals)[1])]
 
-        scan = Scan(self._upstream, kind, self._patient, ())
-        found = await self._request(partial(scan.select, choose))
-        if isinstance(found, Fault) or failures_among([*scan.warnings]):
-            return False
-        self._keep(Found.of(found, may_be_shared=False))
+        for patient in self.patients:
+            scan = Scan(self._upstream, kind, patient, ())
+            found = await self._request(partial(scan.select, choose))
+            if isinstance(found, Fault) or failures_among([*scan.warnings]):
+                return False
+            self._keep(Found.of(found, may_be_shared=False))
         self._scanned[kind] |= names
         return True
 
@@ -308,7 +312,7 @@ class Fetcher:
         if targets <= _NAMES_AT_ONCE and search not in self._searched:
             return False
         if (is_understood := known.get((kind, parameter))) is None:
-            filters = [patient_filter(kind, self._patient), (name, "true")]
+            filters = [patient_filter(kind, self.patients[0]), (name, "true")]
             page = await self._request(partial(self._upstream.limited(0).exact_page, kind, filters))
             is_understood = known[kind, parameter] = not isinstance(page, Fault) and bool(page.items)
         return is_understood and not isinstance(await self._search_chart(*search), Fault)
@@ -349,22 +353,31 @@ class Fetcher:
         return found
 
     async def _search_chart(self, kind: str, filters: Filters, count_max: int | None = None) -> _Found:
-        """Return and index the patient's matching records. More than `count_max` are the fault TOO_MANY."""
+        """Return and index the patient's matching records. More than `count_max` in a chart are the fault TOO_MANY."""
         if (kind, filters, count_max) in self._searched:
             return self._searched[kind, filters, count_max]
         if not all(self._upstream.traits.can_search(kind, name) for name, _ in (("", ""), *filters)):
             return SEARCH_REFUSED
-        if count_max is not None and count_max <= self._upstream.long_lists.get((self._patient, kind, filters), -1):
+        lengths = (self._upstream.long_lists.get((one, kind, filters), -1) for one in self.patients)
+        if count_max is not None and count_max <= max(lengths):
             return TOO_MANY
-        send = partial(self._send_search, kind, filters, count_max)
+        result = await self._search_under(self.patients[0], kind, filters, count_max)
+        for patient in self.patients[1:]:
+            if not isinstance(result, Fault):
+                more = await self._search_under(patient, kind, filters, count_max)
+                result = more if isinstance(more, Fault) else [*result, *more]
+        self._searched[kind, filters, count_max] = result
+        return result
+
+    async def _search_under(self, patient: str, kind: str, filters: Filters, count_max: int | None) -> _Found:
+        send = partial(self._send_search, patient, kind, filters, count_max)
         found: Found | Fault = TOO_SLOW
         if self.shared is None:
             found = await send()
         else:
             with trio.move_on_at(self._deadline):  # It may wait for another answer's search.
-                found = await self.shared.search((kind, filters, count_max), send)
-        self._searched[kind, filters, count_max] = result = found if isinstance(found, Fault) else self._keep(found)
-        return result
+                found = await self.shared.search((patient, kind, filters, count_max), send)
+        return found if isinstance(found, Fault) else self._keep(found)
 
     def _keep(self, found: Found) -> _Found:
         for key, item in found.by_key.items():
@@ -374,21 +387,21 @@ class Fetcher:
             self._referrers[key].append(referrer)
         return TOO_MANY if found.is_too_long else found.items
 
-    async def _send_search(self, kind: str, filters: Filters, count_max: int | None) -> Found | Fault:
+    async def _send_search(self, patient: str, kind: str, filters: Filters, count_max: int | None) -> Found | Fault:
         upstream = self._upstream if count_max is None else replace(self._upstream, records_max=count_max)
 
         async def search() -> UpstreamResult | Found:
             if not filters and count_max == self._listed_max:
-                listed = await in_bundle(kind, self._patient, partial(lists_of, upstream, kind))
+                listed = await in_bundle(kind, patient, partial(lists_of, upstream, kind))
                 if listed is not None:
                     return listed
-            if (own := await self._find_without_patient(kind, filters)) is not None:
+            if (own := await self._find_without_patient(patient, kind, filters)) is not None:
                 return own
             try:
-                return await upstream.find((kind,), [patient_filter(kind, self._patient), *filters])
+                return await upstream.find((kind,), [patient_filter(kind, patient), *filters])
             except TooManyRecords as failure:
                 if count_max is not None and not failures_among(failure.warnings):
-                    upstream.long_lists[self._patient, kind, filters] = count_max
+                    upstream.long_lists[patient, kind, filters] = count_max
                 return Found((), {}, (), may_be_shared=not failure.warnings, is_too_long=True)
             except RequestError as failure:
                 if failure.fault is not NOT_FOUND:
@@ -405,12 +418,12 @@ class Fetcher:
         new = [item for item in result.items if not item.has_derived(referrals)]
         return await compute(partial(Found.of, result.items, may_be_shared=not result.warnings), new)
 
-    async def _find_without_patient(self, kind: str, filters: Filters) -> UpstreamResult | None:
+    async def _find_without_patient(self, patient: str, kind: str, filters: Filters) -> UpstreamResult | None:
         """Try a faster way if this is a search for the referrers of several records."""
         parameter, targets = filters[0] if len(filters) == 1 else ("", "")
         if parameter not in _REVERSE_PARAMETERS or "," not in targets:
             return None
-        search = ReverseSearch(self._upstream, kind, parameter, self._patient)
+        search = ReverseSearch(self._upstream, kind, parameter, patient)
         return await search.find(targets, probe_s=(self._deadline - trio.current_time()) / 2)
 
     async def _request(self, send: Callable[[], Awaitable[T]]) -> T | Fault:

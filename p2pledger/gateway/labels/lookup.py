@@ -86,13 +86,21 @@ class Labeller:
         return self.policies if isinstance(self.policies, LabellingPolicy) else self.policies()
 
     async def begin(
-        self, patient: str, items: Sequence[ExtractedResource], purpose: str, shared: SharedLookups | None = None
+        self,
+        patient: str,
+        items: Sequence[ExtractedResource],
+        purpose: str,
+        shared: SharedLookups | None = None,
+        merged: tuple[str, ...] = (),
     ) -> "LabelLookup":
-        """Label a patient's records by their own content, and return the lookup that can complete these labels."""
+        """Label a patient's records by their own content, and return the lookup that can complete these labels.
+
+        `merged` has her other ids, from whose records these inherit too.
+        """
         limit_s = min(self.time_limit_s, EMERGENCY_S) if purpose == "BTG" else self.time_limit_s
         observations = (item for item in items if item.resource_type == "Observation")
         upstream = self.upstream.including(code for item in observations for code in item.derived(categories_of))
-        fetcher = Fetcher(upstream, patient, limit_s, self.listed_max, reads_files=self.policy.is_wide)
+        fetcher = Fetcher(upstream, (patient, *merged), limit_s, self.listed_max, reads_files=self.policy.is_wide)
         if shared is not None and self._have_settled(items):
             fetcher.shared = shared
             shared.add_results(items)
@@ -237,6 +245,8 @@ class LabelLookup:
             waiting = await self._follow(waiting, current)
             records.update(dict.fromkeys(waiting))
             waiting = waiting or _with_other_identifiers([*records])
+        if len(self._fetcher.patients) > 1:
+            self._share_among_patients([one for one in records if one.key[0] == "Patient"])
         if self.has_failed:
             _log.warning("labels_not_resolved")
         spread = partial(self._labels, [*records])
@@ -274,6 +284,12 @@ class LabelLookup:
                     self.reduced[place] = stay, by_reason(labels)
         return {key: (*by_reason(own), *([UNRESOLVED] if key in unresolved else [])) for key, own in found.items()}
 
+    def _share_among_patients(self, patients: Sequence[_Record]) -> None:
+        """Give the Patients of merged charts each other's security labels."""
+        shared = {label for one in patients for label in self._policy.person_labels(one.item)}
+        for one in patients:
+            one.own = one.own | shared
+
     async def _follow(self, heirs: Sequence[_Record], current: dict[Key, _Record]) -> list[_Record]:
         """Add what these records inherit from to `current`, and return the records that must be followed in turn."""
         needs, wanted = [need for heir in heirs for need in self._needs(heir)], defaultdict[str, Wanted](Wanted)
@@ -301,6 +317,8 @@ class LabelLookup:
         is_wide, last = self._policy.is_wide, heir.needed or 0
         if heir.may_be_old and types_of(Link(*heir.key)):
             yield _Need(heir, [*Step], *heir.key)
+        if heir.key[0] == "Patient" and len(ids := self._fetcher.patients) > 1:
+            yield from (_Need(heir, [Step.DIRECT], "Patient", one) for one in ids if one != heir.key[1])
         for link in heir.links:
             for kind in types_of(link):
                 if steps := [one for one in steps_from_target(kind, heir.related, is_wide=is_wide) if one <= last]:

@@ -436,7 +436,7 @@ class OverlayReader:
         with self.authoriser.accesses.preparing(requester, chart.pid):
             if await chart.is_open_by_policies(requester):
                 shared = self.authoriser.shared_lookups(query, requester, patient)
-                return await self.authoriser.predict(chart, requester, patient, await find(patient), shared)
+                return await self.authoriser.predict(query, chart, requester, patient, await find(patient), shared)
         await self.authoriser.decide(query, patient, chart.nothing(requester), ())
         if query.only_reads and query.guest is None and chart.rules.is_closed_by_merge(requester):
             raise refusal_by_merge(query, await self.authoriser.directory.member(query.caller))

@@ -45,7 +45,8 @@ class DeleteRules:
             raise RequestError(_PARTIAL_VIEW)
         if authoriser.labeller.policy.is_narrow and RecordLinks.of(item).is_stay:
             raise RequestError(_PROTECTS)  # It may pass a diagnosis on to its letters, which the caller must not learn.
-        lookup = await authoriser.labeller.begin(patient, [item], requester.purpose)
+        merged = await authoriser.merged(query, requester, patient)
+        lookup = await authoriser.labeller.begin(patient, [item], requester.purpose, merged=merged)
         (labels,) = await lookup.complete([0])
         if lookup.warnings:
             raise RequestError(NO_UPSTREAM, "the labels of a record that is to be deleted could not be looked up")

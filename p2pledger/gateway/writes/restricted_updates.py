@@ -21,7 +21,8 @@ async def with_restrictions(
     chart = await directory.chart(pid)
     if not restricts_by_origin(chart.all_scopes):
         return sent
-    lookup = await authoriser.labeller.begin(patient, [earlier], "")
+    merged = await directory.merged(patient) if chart.held.merged else ()
+    lookup = await authoriser.labeller.begin(patient, [earlier], "", merged=merged)
     index = await directory.index(pid, [earlier], chart.scopes, [("N",)], lookup)
     if lookup.has_failed:
         raise RequestError(NO_UPSTREAM, "the visit of a record that is to be updated could not be looked up")

@@ -12,6 +12,7 @@ import structlog
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.labels.lookup import UNRESOLVED, Labeller, LabelLookup
 from p2pledger.gateway.writes.stored import MALFORMED
+from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
 from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.kept_inheritance import (
     dropped_parts,
@@ -33,7 +34,7 @@ _log = structlog.get_logger()
 class ProtectedUpdate:
     """The update of one stored record. Each method returns the record to store, and raises RequestError."""
 
-    labeller: Labeller
+    upstream: UnfilteredRecords
     patient: str
     earlier: ExtractedResource
 
@@ -74,6 +75,10 @@ class ProtectedUpdate:
         changed = _as_changed(sent, new)
         return changed if changed is not sent and await self._passed_labels() else sent
 
+    @property
+    def _labeller(self) -> Labeller:
+        return self.upstream.records.authoriser.labeller
+
     async def _passed_labels(self) -> set[str]:
         return await self._all_labels(with_all_passed_labels(editable(self.earlier)))
 
@@ -84,11 +89,12 @@ class ProtectedUpdate:
         return labels
 
     async def _own_labels(self, item: ExtractedResource) -> set[str]:
-        lookup = await self.labeller.begin(self.patient, [item], "")
+        lookup = await self._labeller.begin(self.patient, [item], "")
         return _known(lookup, lookup.own[0])
 
     async def _all_labels(self, item: ExtractedResource) -> set[str]:
-        lookup = await self.labeller.begin(self.patient, [item], "")
+        merged = (await self.upstream.charts(self.patient))[1:]
+        lookup = await self._labeller.begin(self.patient, [item], "", merged=merged)
         return _known(lookup, (await lookup.complete([0]))[0])
 
 
