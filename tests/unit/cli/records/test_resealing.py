@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from p2pledger.cli.records import erase_request
 from p2pledger.custodian.erasure.rows import table_of
 from p2pledger.custodian.ingest import chain_steps, commit
-from p2pledger.custodian.service.database import tables_beside
+from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.service.database import custodian_of, open_tables, tables_beside
 from p2pledger.health import protocol_versions as rules
 from p2pledger.health.protocol_versions import two
 from p2pledger.health.records.erasure import unfinished
@@ -194,6 +195,18 @@ def test_records_that_a_later_file_makes_sensitive_are_relabelled(town: Town) ->
     assert "earlier record" not in _ingest(town, patient, _observation("other", meta=meta))
     assert "1 earlier record has a new version" in _ingest(town, patient, _observation("test", meta=meta))
     assert json.loads(run("record", "relabel", *town.as_organisation(), "--output", "json").stdout) == []
+
+
+def test_relabelling_follows_the_merges_of_a_chart(town: Town) -> None:
+    first, second = (town.enrol(f"{name}.wallet", "patient") for name in ("first", "second"))
+    meta = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
+    _ingest(town, first, _observation("test", meta=meta))
+    summary = _observation("summary", derivedFrom=[{"reference": "Observation/test"}])
+    _ingest(town, second, summary | {"subject": {"reference": "Patient/q"}})
+    with open_tables(town.homes[0], custodian_of(town.homes[0])).transaction() as rows:
+        MergeRows(rows).decide(bytes.fromhex(first), bytes.fromhex(second), is_merged=True)
+    assert "1 record has a new version" in run("record", "relabel", "--renew", *town.as_organisation()).stderr
+    assert [labels for _, labels in _present(town, second)] == [("HIV", "r")]
 
 
 def test_a_vault_is_relabelled_from_the_wide_rule_and_back_after_a_preview(town: Town) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.wallet.consents import Scope
@@ -192,6 +193,19 @@ async def test_an_ordinary_record_is_stored_as_it_was_sent(place: Place) -> None
         assert stored(place, name) | {"meta": None} == record(name, meta=None)
 
 
+async def test_a_move_out_of_a_sensitive_service_is_stored_and_logged(place: Place) -> None:
+    place.patient("ann")
+    place.consent("ann")
+    fill(place, record("Encounter/stay", **PSYCHIATRY, **STAY))
+    feed = program(place)
+    for service, warnings in (("Surgery", 1), ("Cardiology", 0)):
+        moved = record("Encounter/stay", serviceType={"text": service}, **STAY)
+        with capture_logs() as logs:
+            assert (await send(place, "PUT", "Encounter/stay", moved, **feed)).is_success
+        assert [one["event"] for one in logs].count("sensitive_visit_moved") == warnings
+        assert shown(await place.get("Encounter?patient=ann")) == {"stay"}
+
+
 async def heirs_in(vault: VaultPlace) -> set[str]:
     vault.hospital.ward.chain.tick()
     return shown(await vault.ask("GET", HEIRS_TYPES))
@@ -217,7 +231,8 @@ async def test_an_edit_in_a_vault_removes_only_the_labels_whose_reason_it_remove
         labelled["entry"] = [{"resource": record("Observation/bundled", status="final", code={"text": "Sodium"})}]
         await vault.custodian.take_in(json.dumps(labelled).encode(), [ANN])
         misfiled = record("Observation/misfiled", encounter=to("Encounter/clinic"))
-        await vault.take(record("Encounter/clinic", **HIV), misfiled)
+        numbered = record("Observation/numbered", identifier=[number("7")])
+        await vault.take(record("Encounter/clinic", **HIV), misfiled, numbered | {"encounter": misfiled["encounter"]})
         chain, as_keeper = vault.hospital.ward.chain, {"Purpose-Of-Use": "HOPERAT"}
         everything = {"compartments": None, "labels": None, "actor_commits": (), "purposes": ("HOPERAT",)}
         assert not chain.grant(consent_id=b"a" * 16, pid=PID, **everything)
@@ -225,4 +240,6 @@ async def test_an_edit_in_a_vault_removes_only_the_labels_whose_reason_it_remove
         for name, patch in (("bundled", AMEND), ("misfiled", [{"op": "remove", "path": "/encounter"}])):
             answer = await vault.ask("PATCH", f"Observation/{name}?patient=ann", patch, **as_keeper)
             assert answer.status_code == 200, answer.text
+        unread = await vault.ask("PUT", "Observation?identifier=urn:visit|7", numbered, **as_keeper)
+        assert unread.status_code == 200, unread.text
         assert await heirs_in(vault) == {"misfiled"}
