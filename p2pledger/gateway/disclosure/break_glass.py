@@ -4,6 +4,9 @@ The caller must have used a second factor in the last few minutes, and the vault
 refusal offers this depends only on the caller, never on the patient.
 """
 
+from collections.abc import Iterable
+from dataclasses import replace as replace_field
+
 from msgspec.structs import replace
 
 from p2pledger.client.drafts import Draft
@@ -30,6 +33,9 @@ _BY_MERGE = (
 )
 _AFTER_MERGE = {
     one: Fault(one.status, one.issue, f"{_BY_MERGE} {one.text}", purpose=one.purpose) for one in (DENIED, _BREAKABLE)
+}
+_AS_WARNING = {
+    one: f"Records of this hospital may be missing. {one.text}" for one in (DENIED, _BREAKABLE, *_AFTER_MERGE.values())
 }
 _NO_REASON = Fault(400, "invalid", "Say why in the header Break-Glass-Reason, in at most 1,000 characters.")
 _NO_FACTOR = Fault(
@@ -65,7 +71,26 @@ def refusal_by_merge(query: RecordQuery, member: Practitioner) -> RequestError:
 
 def is_refusal(fault: Fault) -> bool:
     """Return whether a fault means that no consent allows the access, or that the patient is unknown."""
-    return fault in (DENIED, _BREAKABLE, *_AFTER_MERGE.values())
+    return fault in _AS_WARNING
+
+
+def is_refusal_by_merge(fault: Fault) -> bool:
+    """Return whether a fault means that a merge has closed the chart, which the patient has not chosen."""
+    return fault in _AFTER_MERGE.values()
+
+
+def refusal_as_warning(fault: Fault) -> str:
+    """Return our own hospital's refusal as a warning, for an answer to which other hospitals contribute."""
+    return _AS_WARNING[fault]
+
+
+def refusal_among(warnings: Iterable[str]) -> Fault | None:
+    """Return the refusal that one of these warnings stands for, if any. Its text includes the other warnings."""
+    texts = [*warnings]
+    for fault, warning in _AS_WARNING.items():
+        if warning in texts:
+            return replace_field(fault, text=" ".join([fault.text, *(one for one in texts if one != warning)]))
+    return None
 
 
 def has_fresh_factor(person: Bearer, now_ms: int) -> bool:

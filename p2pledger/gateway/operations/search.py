@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from p2pledger.gateway.chained_parameters import is_join, joins_in, sort_keys_in
 from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.break_glass import refusal_among
 from p2pledger.gateway.disclosure.gate import Page, Released
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -257,6 +258,8 @@ class SearchPages(Value, frozen=True):
         bare_total = Slice(cursor.start, only_counts=True)
         part = Slice(cursor.start, cursor.count, enough=cursor.enough) if cursor.count else bare_total
         page = (await self._results(cursor, part)).with_warnings(cursor.warnings)
+        if cursor.patient is not None and not page.order and (refused := refusal_among(page.warnings)):
+            raise RequestError(refused)  # An empty list of allergies would read as "none", whatever the warning says.
         key = fingerprint(page.order, page.total)
         if cursor.order not in (b"", key):
             raise RequestError(_CHANGED)

@@ -2,8 +2,8 @@
 
 For the first page, every source ranks its results and sends the top ones. The ranks give the order of all pages, which
 `PageOrders` remembers. A later page asks each source only for its records on that page, so no record is lost or
-repeated. Every source decides and logs each access itself. A source that refuses looks like one that does not know the
-patient; a source that fails is named in a warning.
+repeated. Every source decides and logs each access itself. Another source that refuses looks like one that does not
+know the patient. Our own refusal, and the failure of any source, become warnings.
 """
 
 from collections import defaultdict
@@ -15,6 +15,7 @@ import trio
 
 from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.break_glass import refusal_as_warning
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -150,18 +151,30 @@ class MergedReader:
         if ends or part.listed:
             order = order[: min(ends, default=None)]
             part = replace(part, order=order)
-        return replace(self._page(search, answers, order, part), is_cut=bool(ends))
+        return replace(await self._page(search, answers, order, part), is_cut=bool(ends))
 
     async def _later_page(self, search: ChartSearch, ranking: Ranking, part: Slice) -> Page:
         named = [(one, one.own_names(part.keys)) for one in (self.own, *self.others)]
         parts = [(one, Slice(order=names, ranking=replace(ranking, ranks={}))) for one, names in named if names]
-        return self._page(search, await _ask_all(search, parts), part.order or (), part)
+        return await self._page(search, await _ask_all(search, parts), part.order or (), part)
 
-    def _page(self, search: ChartSearch, answers: Sequence[SourceAnswer], order: Sequence[str], part: Slice) -> Page:
+    async def _page(
+        self, search: ChartSearch, answers: Sequence[SourceAnswer], order: Sequence[str], part: Slice
+    ) -> Page:
         """Put the sources' records in order. Those that have gone, or are hidden by now, are skipped."""
         page = gate.merge([one.page for one in answers if one.page is not None], order, part)
         self._remember(search, page.records)
-        return page.with_warnings(text for one in answers for text in one.warnings)
+        return page.with_warnings([text for one in answers for text in await self._warnings(search, one)])
+
+    async def _warnings(self, search: ChartSearch, answer: SourceAnswer) -> list[str]:
+        """Return a source's warnings. If our own refuses, say so as it would have without the other sources."""
+        ours = self.own.records
+        if answer.source is not self.own or answer.fault is None or answer.has_failed:
+            return answer.warnings
+        assert isinstance(ours, OverlayReader | VaultReader)
+        if not await ours.may_have_chart(search.patient):
+            return answer.warnings
+        return [refusal_as_warning(answer.fault), *(answer.warnings if answer.refusal_warning else ())]
 
     def with_skipped_sources(self, page: Page, why: str = "the search names no patient") -> Page:
         """Return our own results with a warning that names the sources that were not searched."""

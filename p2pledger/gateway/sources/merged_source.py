@@ -8,7 +8,7 @@ from hashlib import sha256
 import structlog
 import trio
 
-from p2pledger.gateway.disclosure.break_glass import is_refusal
+from p2pledger.gateway.disclosure.break_glass import is_refusal, is_refusal_by_merge
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -23,6 +23,7 @@ from p2pledger.gateway.sources.remote import DOUBTFUL
 from p2pledger.gateway.sources.source import RecordSource, RefusalWithWarning
 from p2pledger.gateway.sources.table_links import UNCOMPARED, TableLinks
 from p2pledger.gateway.time_budgets import waiting_for
+from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE
 from p2pledger.health.fhir.search.ranking import Rank
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import P2PLedgerError
@@ -56,7 +57,7 @@ class SourceAnswer:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the source gave no decision. A refusal is a decision, and is never mentioned to the reader."""
+        """Whether the source gave no decision. A refusal is a decision."""
         return self.fault is not None and not is_refusal(self.fault)
 
     @property
@@ -65,6 +66,8 @@ class SourceAnswer:
         title = self.source.title
         if self.refusal_warning:
             return [f"Records of {title} may be missing: {self.refusal_warning}."]
+        if self.fault is not None and is_refusal_by_merge(self.fault):
+            return [CLOSED_BY_MERGE if self.source.aliases is None else f"{title}: {CLOSED_BY_MERGE}"]
         if self.fault is not None:
             return [f"Records of {title} may be missing: {_reason(self.fault)}."] if self.has_failed else []
         texts = [] if self.page is None else [*self.page.warnings]

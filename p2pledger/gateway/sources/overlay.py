@@ -619,6 +619,15 @@ class OverlayReader:
         chart = await self.authoriser.chart(query, requester, patient, resource_type)
         return chart is not None and await chart.is_open_by_policies(requester)
 
+    async def may_have_chart(self, patient: str) -> bool:
+        """Return whether a refusal may concern records of ours. The patient may be known to other sources only."""
+        people = self.authoriser.directory
+        if await people.pid_at(people.custodian.organisation, people.people, patient) is not None:
+            return True
+        with suppress(RequestError):
+            return bool(await read_if_exists(self.upstream, f"Patient/{patient}"))
+        return True
+
     # Granting
 
     async def _own_grant(self, patient: str) -> Grant:

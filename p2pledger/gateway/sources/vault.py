@@ -14,7 +14,7 @@ from msgspec import structs
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.disclosure import gate
-from p2pledger.gateway.disclosure.break_glass import refusal, refusal_by_merge
+from p2pledger.gateway.disclosure.break_glass import refusal, refusal_as_warning, refusal_by_merge
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.prediction import PatientChart
@@ -494,6 +494,7 @@ class VaultReader:
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
         warnings += [f"Records of {name} {_FROM_A_COPY}." for name in copied]
         warnings += losses
+        warnings += await self._closed_charts(query, requester, patient, readable, {*missing, *empty})
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
         if any(one.is_partial for one in readable):
@@ -504,6 +505,26 @@ class VaultReader:
             warnings += await self._unread_duplicates(requester, patient, listed, readable)
         grant = self._grant(requester, readable[0]) if readable else next(iter(empty.values()))
         return readable, grant, [*warnings, *await self._doubts(requester, readable, empty, resource_types)]
+
+    async def may_have_chart(self, patient: str) -> bool:
+        """Return whether a refusal may concern records of ours. The patient may be known to other custodians only."""
+        return any(vault.is_primary for vault, _ in await self._charts(patient))
+
+    async def _closed_charts(
+        self, query: RecordQuery, requester: Requester, patient: str, readable: Sequence[Readable], skipped: set[str]
+    ) -> list[str]:
+        """Return the warnings for our own chart if it is closed, and for any other that only a merge has closed."""
+        warnings = list[str]()
+        for vault, pid in await self._charts(patient) if len(self.vaults) > 1 else ():
+            if vault.name in skipped or any(one.custodian is vault.custodian for one in readable):
+                continue
+            is_by_merge = bool(self.sessions.merged(requester, vault.custodian, pid))
+            if vault.is_primary:
+                member = await self.directory.member(query.caller)
+                warnings.append(refusal_as_warning((refusal_by_merge if is_by_merge else refusal)(query, member).fault))
+            elif is_by_merge:
+                warnings.append(CLOSED_BY_MERGE)
+        return warnings
 
     def _losses(self, requester: Requester, patient: str, listed: Sequence[VaultCustodian]) -> list[str]:
         """Return a warning for each of these vaults that may have lost records of a chart which is open."""

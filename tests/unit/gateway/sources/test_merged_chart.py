@@ -192,6 +192,29 @@ def _without_times(answer: httpx2.Response) -> bytes:
     return repr(found).encode()
 
 
+async def test_a_closed_chart_at_our_own_hospital_never_reads_as_an_empty_one(place: Place, lake: Place) -> None:
+    place.patient("18", observation("7"))
+    lake.patient("ben", observation("8"))
+    place.behind.put(person("18", "756.2"))
+    lake.behind.put(person("ben", "756.2"))
+    alone = await lake.get("Observation?patient=ben")
+    (issue,) = alone.json()["issue"]
+    place.consent("18", to=lake.home)
+
+    answer = await lake.get("Observation?patient=ben&_include=Observation:encounter")
+    told = f"Records of this hospital may be missing. {issue['details']['text']}"
+    assert (matches(answer), warnings(answer)) == (["at-city.7"], [told])
+    assert told in (await lake.get("Patient/ben/$summary")).text
+    for path in (
+        "AllergyIntolerance?patient=ben",
+        "AllergyIntolerance?patient=ben&_summary=count",
+        "Observation/$lastn?patient=ben&code=1-8",
+        "Patient/ben/$everything?_type=Condition",
+    ):
+        empty = await lake.get(path)
+        assert (empty.status_code, empty.json()) == (403, alone.json()), path
+
+
 async def test_an_open_chart_without_a_shared_identifier_says_that_records_may_be_missing(lake: Place) -> None:
     lake.patient("ben", observation("3"))
     lake.patient("cem")

@@ -10,10 +10,12 @@ from p2pledger.gateway.sources.table_links import TableLinks
 from p2pledger.gateway.sources.vault import VaultCustodian
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.wire.discovery_wire import ConfirmChart
+from tests.support.health.world import BERG
+from tests.support.ledger.ledger import id16
 from tests.unit.gateway.sources.test_merged_chart import NEWEST_FIRST, SEARCH, fill
 from tests.unit.gateway.sources.test_vault_ids import BEN, about, bundle, statuses, two_charts
 from tests.unit.gateway.two_hospitals import lakeside, matches, person, warnings
-from tests.unit.gateway.vaults import finding
+from tests.unit.gateway.vaults import SYSTEM, finding
 
 pytestmark = pytest.mark.slow
 
@@ -102,3 +104,29 @@ async def test_vault_mode_compares_with_the_own_vault(tmp_path, is_older, born, 
         assert sorted(matches(answer)) == shown
         assert [warning in one for one in warnings(answer)] == [True] * bool(warning)
         assert await statuses(place, "Observation/ben?patient=ann") == [200 if "ben" in shown else 404]
+
+
+async def test_a_patient_who_has_no_chart_with_us_is_not_said_to_have_a_closed_one(place):
+    async with lakeside(place, people="urn:city", identifiers=()) as lake:
+        fill(place, lake)
+        there = place.people["17"]
+        PeopleTable(lake.tables).enter({("urn:city", "visitor"): Person(there.organisation, there.did)})
+        place.consent("17", to=lake.home)
+        answer = await lake.get("Condition?patient=visitor")
+        assert matches(answer) == [] and not any("No consent" in one for one in warnings(answer))
+
+
+async def test_vault_mode_says_that_the_own_chart_is_closed(tmp_path):
+    """The same vault stands in for another custodian's, where the rows lead to Ben. Cem has allowed nothing."""
+    async with two_charts(tmp_path, chart=lambda name, _: bundle(finding(name, **about(name)))) as place:
+        reader, own = place.writing.records, place.custodian
+        rows = {("urn:tal", name): Person(own.organisation, BEN) for name in ("cem", "visitor")}
+        place.hospital.ward.chain.register("cem", "patient", BERG, "Berg")
+        rows[SYSTEM, "cem"] = Person(own.organisation, id16("cem"))
+        PeopleTable(place.hospital.dispatcher.staff.tables).enter(rows)
+        other = CustodianClient(own.links, own.address, own.organisation)
+        reader.vaults.append(VaultCustodian(other, "Tal", "urn:tal", is_foreign=True))
+        closed, unknown = [await place.ask("GET", f"Observation?patient={name}") for name in ("cem", "visitor")]
+        assert (matches(closed), ["No consent allows" in one for one in warnings(closed)]) == (["ben"], [True])
+        assert (matches(unknown), warnings(unknown)) == (["ben"], [])
+        assert await statuses(place, "Condition?patient=cem", "Condition?patient=visitor") == [403, 200]
