@@ -122,7 +122,9 @@ from p2pledger.records.wire.enrolment_wire import (
     EnrolmentRequest,
     EnrolPatients,
     EnrolWithDetails,
+    HoldersReply,
     IdentityConsents,
+    ListHolders,
     ListWaitingPatients,
     PatientEntry,
     PatientReply,
@@ -478,6 +480,13 @@ class CustodianClient:
         """Given one identifier of a patient, return all of that patient's identifiers as (system, value)."""
         return (await self.links.ask(self.address, ListIdentifiers(system, value), IdentifiersReply)).identifiers
 
+    async def holders(self, system: str, value: str, id_system: str) -> HoldersReply:
+        """Return the FHIR ids of each patient who has an identifier. Release 0.4.0 finds nobody if several have it."""
+        if (reply := await self._ask_if_supported(ListHolders(system, value, id_system), HoldersReply)) is not None:
+            return reply
+        ids = tuple(name for one, name in await self.identifiers(system, value) if one == id_system)
+        return HoldersReply((ids,) if ids else ())
+
     async def take_in(
         self, data: bytes, patients: Sequence[tuple[str, bytes]], source: str = ""
     ) -> tuple[TakenRecord, ...]:
@@ -716,7 +725,7 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
-    if isinstance(request, EnrolForRead):
+    if isinstance(request, EnrolForRead | ListHolders):
         return 6
     if isinstance(request, PreviewLinks):
         return 5

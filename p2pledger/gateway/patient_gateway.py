@@ -154,6 +154,10 @@ class WalletDirectory:
         """Return no identifiers, because a patient's own gateway has no identifier table."""
         return ()
 
+    async def holders(self, token: str) -> tuple[tuple[str, ...], ...]:
+        """Return nobody, for the same reason."""
+        return ()
+
     async def chart(self, pid: bytes) -> Chart:
         """Return the state that decides other readers' access to the owner's records."""
         return await Charts(self.custodian, self.ledger).of(pid)

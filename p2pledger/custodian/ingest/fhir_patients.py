@@ -11,7 +11,7 @@ from enum import IntEnum, auto
 from typing import Any
 
 from p2pledger.custodian.ingest.cda_patients import stored_records
-from p2pledger.custodian.ingest.registration import Registration, are_alike, usable_numbers
+from p2pledger.custodian.ingest.registration import Registration, usable_numbers
 from p2pledger.custodian.patients.claim_letter import addressee_of
 from p2pledger.custodian.patients.details import Demographics
 from p2pledger.custodian.patients.index import Identifier
@@ -87,7 +87,7 @@ def _number_mismatch(registered: Registration, incoming: IncomingPatient, known:
     holder = registered.holder_of(possible)
     if holder is not None and not holder.is_merged_or_same:
         aliases = (alias for one in incoming.resources for alias in _aliases(one))
-        is_like_her = any(are_alike(alias, other) for alias in aliases for one in known for other in _aliases(one))
+        is_like_her = any(alias.is_alike(other) for alias in aliases for one in known for other in _aliases(one))
         is_certain = numbers and holder.is_somebody_else and not is_like_her
         message = f"the records about {incoming.name} have the number of {holder.pid.hex()}, not of {pid.hex()}"
         return Mismatch(message, Severity.CONTRADICTION if is_certain else Severity.DOUBT)

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from p2pledger.custodian.naming.record import Naming
-from p2pledger.custodian.patients.details import Demographics, is_placeholder
+from p2pledger.custodian.patients.details import is_placeholder
 from p2pledger.custodian.patients.directory import PatientDirectory
 from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
 from p2pledger.custodian.patients.index import Identifier
@@ -62,7 +62,7 @@ class Registration:
                 return None
             if not pids.isdisjoint((self.pid, *patients.merges.group(self.pid))):
                 return NumberHolder(self.pid, is_merged_or_same=True)
-            alike = {pid for pid in pids if are_alike(patients.details.of(pid), patients.details.of(self.pid))}
+            alike = {pid for pid in pids if patients.details.of(pid).is_alike(patients.details.of(self.pid))}
         return NumberHolder(min(alike or pids), is_registered_alike=bool(alike))
 
     def holder_in(self, document: PatientIdentity) -> NumberHolder | None:
@@ -75,9 +75,3 @@ def usable_numbers(identifiers: Iterable[Identifier]) -> list[Identifier]:
     """Leave out placeholders, and write each system without a trailing slash."""
     listed = ((system.removesuffix("/"), value) for system, value in identifiers)
     return [one for one in listed if not is_placeholder(one[1], is_record_number=True)]
-
-
-def are_alike(one: Demographics, other: Demographics) -> bool:
-    """Return whether both state a name and a date of birth, and agree in them."""
-    is_stated = all((one.words, other.words, one.born))
-    return is_stated and one.born == other.born and (one.words <= other.words or other.words <= one.words)

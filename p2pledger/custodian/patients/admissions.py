@@ -123,7 +123,8 @@ class Admissions:
         if (pid := patients.own(record.numbers[0]) or patients.holder_under_other_name(record.numbers[:1])) is not None:
             return pid
         holders = filter(None, map(patients.own, record.identifiers))
-        pid = next((one for one in holders if patients.is_record_of(one, record.identifiers, record.person)), None)
+        alike = (one for one in holders if patients.is_record_of(one, record.identifiers))
+        pid = next((one for one in alike if not patients.details.of(one).is_somebody_else(record.person)), None)
         return pid or patients.listed_holder(record.numbers[0], record.person)
 
     def _without_number(self, record: PatientRecord) -> Bytes16 | None:

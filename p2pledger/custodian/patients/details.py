@@ -4,7 +4,7 @@ Names and dates never join two records. They keep two apart, and let a clerk com
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from unicodedata import normalize
 
@@ -31,6 +31,15 @@ def is_placeholder(value: str, *, is_record_number: bool = False) -> bool:
     return bool(_NO_NUMBER.fullmatch(bare) or (not is_record_number and _FILLER.fullmatch(bare)))
 
 
+def differing_systems(ours: Iterable[Identifier], theirs: Iterable[Identifier]) -> set[str]:
+    """Return the systems, without a trailing slash, in which both records have identifiers but share none."""
+    first, second = (
+        {(system.removesuffix("/"), value) for system, value in some if not is_placeholder(value)}
+        for some in (ours, theirs)
+    )
+    return (dict(first).keys() & dict(second).keys()) - dict(first & second).keys()
+
+
 class Demographics(Record, frozen=True):
     """A patient's name and date of birth. Each is empty if it is unknown."""
 
@@ -51,8 +60,20 @@ class Demographics(Record, frozen=True):
 
     def is_somebody_else(self, other: "Demographics") -> bool:
         """Return whether both the name and the birth differ. A wedding or a correction changes only one."""
-        is_named_alike = self.words <= other.words or other.words <= self.words
-        return not (is_named_alike or self.born.startswith(other.born) or other.born.startswith(self.born))
+        return self.is_named_otherwise(other) and self.is_born_otherwise(other)
+
+    def is_alike(self, other: "Demographics") -> bool:
+        """Return whether both state a name and a date of birth, and agree in them."""
+        is_stated = all((self.words, other.words, self.born))
+        return is_stated and self.born == other.born and not self.is_named_otherwise(other)
+
+    def is_named_otherwise(self, other: "Demographics") -> bool:
+        """Return whether each name has a part that the other lacks."""
+        return not (self.words <= other.words or other.words <= self.words)
+
+    def is_born_otherwise(self, other: "Demographics") -> bool:
+        """Return whether the dates of birth differ, as far as both are known."""
+        return not (self.born.startswith(other.born) or other.born.startswith(self.born))
 
     def updated(self, newer: "Demographics") -> "Demographics":
         """Return the newer values, and the present ones where there are none."""

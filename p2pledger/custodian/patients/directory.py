@@ -21,6 +21,7 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.vault import Vault
 from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX, PID_SYSTEM
+from p2pledger.records.wire.enrolment_wire import HoldersReply
 from p2pledger.wallet.keyring import Custodian
 
 _DATE = re.compile(r"\b\d{4}-\d\d-\d\d\b")
@@ -58,6 +59,8 @@ class Candidate:
     pid: bytes
     number: Identifier
     is_ours: bool = True
+    is_twin: bool = False
+    """Whether this is only an undecided twin of the patient to whom the identifier table gives the number."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +85,8 @@ class SeveralPatients(InvalidInput):
 
 
 def only_one(found: Sequence[Candidate]) -> bytes | None:
-    """Return the pid of the only candidate, or None if there is none. Raises SeveralPatients."""
+    """Return the pid of the only candidate, or None if there is none. Twins do not count. Raises SeveralPatients."""
+    found = [one for one in found if not one.is_twin]
     if len(found) > 1:
         raise SeveralPatients(found)
     return found[0].pid if found else None
@@ -106,11 +110,13 @@ class PatientDirectory:
         with self._patients() as patients:
             system, rank = None if number.system is None else number.system.removesuffix("/"), self._ranking(patients)
             held = patients.holders_of_value(number.value, system)
+            holders = [Candidate(pid, name) for name, pid in sorted(held, key=lambda one: rank(one[0]))]
+            twins = [Candidate(x, name, is_twin=True) for name, pid in held for x in patients.twins.sharing(pid, name)]
             found, seen = list[Candidate](), set[bytes]()
-            for name, pid in sorted(held, key=lambda one: rank(one[0])):
-                if pid not in seen:
-                    found.append(Candidate(pid, name))
-                    seen.update((pid, *patients.merges.group(pid)))
+            for candidate in (*holders, *twins):
+                if candidate.pid not in seen:
+                    found.append(candidate)
+                    seen.update((candidate.pid, *patients.merges.group(candidate.pid)))
             others = patients.index.with_value(number.value, system)
             foreign = {one.pid: name for name, one in others if one.custodian != self.custodian.organisation}
             wanted = (one for one in foreign.items() if not found or one[1][0] == self.preferred.removesuffix("/"))
@@ -124,11 +130,25 @@ class PatientDirectory:
         if system == PID_SYSTEM and (pid := TypedNumber(None, value).pid) is not None:
             with self._patients() as patients:
                 return patients.index.identifiers(pid)
+        pids = [one.pid for one in self._with_identifier(system, value) if not one.is_twin]
+        with self._patients() as patients:
+            return patients.index.identifiers(pids[0]) if len(pids) == 1 else []
+
+    def holders(self, system: str, value: str, id_system: str) -> HoldersReply:
+        """Return the ids in `id_system` of each patient who has an identifier: her own first, then her duplicates'."""
+        found, wanted = self._with_identifier(system, value), id_system.removesuffix("/")
+        with self._patients() as patients:
+            groups = [(one.pid, *patients.merges.group(one.pid)) for one in found]
+            named = ([name for pid in group for name in patients.index.identifiers(pid)] for group in groups)
+            ids = tuple(tuple(name for one, name in names if one.removesuffix("/") == wanted) for names in named)
+            unnamed = patients.unnamed_numbers(id_system, groups[0]) if ids == ((),) else ()
+            return HoldersReply(ids, tuple(one for one in unnamed if one[1] != value))
+
+    def _with_identifier(self, system: str, value: str) -> list[Candidate]:
         found = self.find(TypedNumber(system, value)) or ([] if system else self.find(TypedNumber(None, value)))
         with self._patients() as patients:
             servers = frozenset() if system else Naming.load(patients.rows).server_systems
-            pids = [one.pid for one in found if one.number[0] not in servers]
-            return patients.index.identifiers(pids[0]) if len(pids) == 1 else []
+        return [one for one in found if one.number[0] not in servers]
 
     def find_by_name(self, text: str) -> tuple[list[bytes], bool]:
         """Return the patients with this family name, any further names and ISO date of birth, and whether that is all.

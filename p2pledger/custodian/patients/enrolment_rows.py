@@ -13,7 +13,7 @@ from itertools import count, islice
 from typing import Literal
 
 from p2pledger.custodian.patients.deaths import DeathRows
-from p2pledger.custodian.patients.details import Demographics, DetailRows, is_placeholder
+from p2pledger.custodian.patients.details import Demographics, DetailRows, differing_systems, is_placeholder
 from p2pledger.custodian.patients.enrolment_hold import CONFIRMED, HELD, HoldRows
 from p2pledger.custodian.patients.index import Identifier, IndexRows, Person
 from p2pledger.custodian.patients.merges import Duplicate, MergeRows, TooManyMerged
@@ -147,12 +147,14 @@ class EnrolmentRows:
         if person is None or person.custodian != self.custodian.organisation:
             return "identity" if person is None else None
         added, dropped = self._changed_identifiers(person.pid, system, entry)
+        doubts = self._doubts(person.pid, system, entry)
         if (
             added
             or dropped
             or self._changed_listing(person.pid, system, entry) is not None
             or self._changed_links(person.pid, system, entry)
-            or any(self.reviews.is_news(one, inherits=inherits) for one, inherits in self._doubts(person.pid, entry))
+            or any(self.reviews.is_news(one, inherits=inherits) for one, inherits in doubts)
+            or any(self.twins.is_news(person.pid, holder) for holder, _ in self._twins_of(person.pid, entry))
         ):
             return "identity"
         return None if self.details.are_current(person.pid, _person_in(entry)) else "details"
@@ -223,39 +225,36 @@ class EnrolmentRows:
         self._store_copied(pid, _Copied(source, tuple(added)))
 
     def _admitted(self, system: str, entry: PatientEntry) -> Bytes16 | None:
-        """Return the patient whom an admission or an import gave this record's number, if they have no FHIR id yet.
+        """Return the patient who has this record's number and no FHIR id yet, unless she is somebody else."""
+        free = (pid for pid in self._numbered_alike(entry) if pid and self.index.name(system, pid) is None)
+        return next((pid for pid in free if not self.details.of(pid).is_somebody_else(_person_in(entry))), None)
+
+    def _numbered_alike(self, entry: PatientEntry) -> Iterator[Bytes16 | None]:
+        """Yield the patients to whom an admission, an import or the vault gave this record's number.
 
         An identifier that was copied from another Patient resource does not count, because families share insurance
         numbers and unrelated patients share placeholders.
         """
         for identifier in entry.identifiers:
             pid = self.own(identifier)
-            if pid is None or self.index.name(system, pid) is not None or identifier in self.copied_identifiers(pid):
-                continue
-            if self.is_record_of(pid, entry.identifiers, Demographics()):
-                return pid
-        pid = self.holder_under_other_name(entry.identifiers)
-        if pid is not None and self.index.name(system, pid) is None and not self.is_from_fhir_server(pid):
-            return pid
-        return self._known_by_record_number(system, entry)
+            if pid and identifier not in self.copied_identifiers(pid) and self.is_record_of(pid, entry.identifiers):
+                yield pid
+        if (pid := self.holder_under_other_name(entry.identifiers)) and not self.is_from_fhir_server(pid):
+            yield pid
+        yield self._known_by_record_number(entry)
 
-    def _known_by_record_number(self, system: str, entry: PatientEntry) -> Bytes16 | None:
+    def _known_by_record_number(self, entry: PatientEntry) -> Bytes16 | None:
         """Return the patient who has this record number in the vault, or on a server that shares such numbers."""
-        naming, person = self.twins.naming, _person_in(entry)
-        shared = {one.record_numbers for one in naming.servers}
+        shared = {one.record_numbers for one in self.twins.naming.servers}
         if shared <= {None} and not self._has_listed:
             return None
         numbered = shared | self.details.record_systems()
         number = next((one for one in entry.identifiers if one[0].removesuffix("/") in numbered), None)
         if number is None or is_placeholder(number[1], is_record_number=True):
             return None
-        pid = self.own(number)
-        if pid is None:
-            pid = self.listed_holder(number, person)
-        elif number[0].removesuffix("/") not in shared or self.reviews.is_shared(number, pid):
-            return None
-        is_free = pid is not None and self.index.name(system, pid) is None
-        return pid if pid is not None and is_free and not self.details.of(pid).is_somebody_else(person) else None
+        if (pid := self.own(number)) is None:
+            return self.listed_holder(number, _person_in(entry))
+        return pid if number[0].removesuffix("/") in shared and not self.reviews.is_shared(number, pid) else None
 
     def _follow(self, system: str, entry: PatientEntry) -> str:
         """Bring the index and the merges up to date with a Patient resource. Return a problem, or an empty string."""
@@ -270,7 +269,7 @@ class EnrolmentRows:
             kept = [one for one in before.identifiers if one not in dropped]
             self._store_copied(pid, _Copied(before.source, (*kept, *added)))
         problems = [self._store_link(pair) for pair in self._changed_links(pid, system, entry)]
-        doubts = [*self._doubts(pid, entry)]
+        doubts = [*self._doubts(pid, system, entry)]
         for review, inherits in doubts:
             self.reviews.add(review, inherits=inherits)
         self.update_details(pid, _person_in(entry))
@@ -279,6 +278,8 @@ class EnrolmentRows:
             self.__dict__.pop("_has_listed", None)
         for review, _ in doubts:
             self.twins.check_review(review)
+        for holder, number in self._twins_of(pid, entry):
+            self.twins.add(pid, holder, number)
         self.twins.check_numbers(pid, [*entry.identifiers, (system, entry.id)])
         return next(filter(None, problems), "")
 
@@ -299,20 +300,54 @@ class EnrolmentRows:
             self.reviews.add(Review(heir, pair.other(heir), "linked"), inherits=True)
         return problem
 
-    def _doubts(self, pid: Bytes16, entry: PatientEntry) -> Iterator[tuple[Review, bool]]:
+    def _doubts(self, pid: Bytes16, system: str, entry: PatientEntry) -> Iterator[tuple[Review, bool]]:
         """Yield a review for each of a Patient's identifiers that is another's, and whether restrictions follow it.
 
-        They do if it is an earlier number: one marked as old, or the second in its system.
+        They do if it is an earlier number: one marked as old, or the second in its system. They also follow the
+        record number of a patient who has no Patient on this server: this one may be hers although it describes
+        somebody else, as after an unidentified arrival.
         """
         person, old = _person_in(entry), detailed_entry(entry).old
-        counts = Counter(system for system, _ in entry.identifiers)
+        counts = Counter(name for name, _ in entry.identifiers)
         for one in (*entry.identifiers, *old):
             is_earlier = one in old or counts[one[0]] > 1
             holder = self._last_holder(one, pid) if is_earlier else self.own(one)
             if holder is not None and holder != pid and not is_placeholder(one[1], is_record_number=is_earlier):
                 inherits = is_earlier and not self.details.of(holder).is_somebody_else(person)
                 yield Review(pid, holder, "earlier number" if inherits else "shared identifier", one), inherits
+        for holder, one in self._other_holders(pid, entry):
+            is_contradicted = self.details.of(holder).is_somebody_else(person)
+            if is_contradicted and self.index.name(system, holder) is None and self._is_record_number(holder, one):
+                yield Review(pid, holder, "shared identifier", one), True
         yield from ((review, True) for review in self._ambiguous_links(pid, entry))
+
+    def _twins_of(self, pid: bytes, entry: PatientEntry) -> Iterator[tuple[Bytes16, Identifier]]:
+        """Yield the identities that a Patient seems to register a second time, each with the number that both have.
+
+        A record number suffices, unless its holder is somebody else. With any other identifier, everything must agree.
+        """
+        person, counts = _person_in(entry), Counter(name for name, _ in entry.identifiers)
+        for holder, one in self._other_holders(pid, entry):
+            known = self.details.of(holder)
+            if counts[one[0]] > 1 or known.is_somebody_else(person):
+                continue  # `_doubts` deals with these.
+            if self._is_record_number(holder, one) or (
+                known.is_alike(person)
+                and not is_placeholder(one[1])
+                and not differing_systems(self.all_numbers(holder), entry.identifiers)
+            ):
+                yield holder, one
+
+    def _other_holders(self, pid: bytes, entry: PatientEntry) -> Iterator[tuple[Bytes16, Identifier]]:
+        """Yield each other patient who has one of a Patient's current identifiers, with that identifier."""
+        for one in entry.identifiers:
+            holders = dict.fromkeys((self.own(one), self.holder_under_other_name([one])))
+            if not is_placeholder(one[1], is_record_number=True):
+                yield from ((holder, one) for holder in holders if holder is not None and holder != pid)
+
+    def _is_record_number(self, holder: bytes, identifier: Identifier) -> bool:
+        system = identifier[0].removesuffix("/")
+        return not self._key_systems(holder).isdisjoint((system, *self.twins.naming.other_names(system)))
 
     def _ambiguous_links(self, pid: Bytes16, entry: PatientEntry) -> Iterator[Review]:
         """Yield reviews, in both directions, for each record that a link may mean because several have its number."""
@@ -523,12 +558,12 @@ class EnrolmentRows:
         elif (pid := self.own(old)) and (holder := self.own(new)):
             self.twins.add(holder, pid, new)
 
-    def is_record_of(self, pid: bytes, identifiers: Sequence[Identifier], person: Demographics) -> bool:
-        """Return whether a record that is new here is this identity's: it has its record number, and no other."""
+    def is_record_of(self, pid: bytes, identifiers: Sequence[Identifier]) -> bool:
+        """Return whether a record that is new here has this identity's record number, and no other."""
         held = {(system.removesuffix("/"), value) for system, value in self.index.identifiers(pid)}
         given = {system.removesuffix("/"): value for system, value in reversed(identifiers)}
         numbers = {(system, given[system]) for system in self._key_systems(pid) if system in given}
-        return bool(numbers) and numbers <= held and not self.details.of(pid).is_somebody_else(person)
+        return bool(numbers) and numbers <= held
 
     def _key_systems(self, pid: bytes) -> set[str]:
         """Return the systems of an identity's record numbers, or else that of the identifier that it was made for."""

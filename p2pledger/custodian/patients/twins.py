@@ -1,4 +1,4 @@
-"""Recognise twins: two identities that one patient got because two services named her differently.
+"""Recognise twins: two identities that one patient got because she was named differently or registered again.
 
 Twins are never merged without a clerk. They go on the review list, the restrictions of each hold for both meanwhile,
 and `doctor` fails.
@@ -12,6 +12,7 @@ from p2pledger.custodian.naming.record import Naming
 from p2pledger.custodian.patients.details import Demographics, is_placeholder
 from p2pledger.custodian.patients.index import Identifier
 from p2pledger.custodian.patients.reviews import Review
+from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.number_rows import NumberRows
 
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 
 TWINS = "twins"
 """The pairs on the review list that are twins. It is a table of its own, because 0.4.0 refuses an unknown reason."""
+_SOURCES_MAX = limits.MERGED_PATIENTS_MAX // 2
+"""How many twins pass their restrictions to the first record. A chart that inherits from too many cannot be opened."""
 
 
 class TwinRows:
@@ -48,12 +51,25 @@ class TwinRows:
 
     def add(self, pid: bytes, other: bytes, identifier: Identifier | None) -> None:
         """Put twins on the review list, unless a clerk has decided about them."""
-        if pid != other and not self.has(pid, other) and not self._is_decided(pid, other):
-            self._rows.put(TWINS, {min(pid, other) + max(pid, other): b""})
-            for heir, source in ((other, pid), (pid, other)):
-                self._patients.reviews.reopen(
-                    Review(Bytes16(heir), Bytes16(source), "linked", identifier), inherits=True
-                )
+        if not self.is_news(pid, other):
+            return
+        reviews = self._patients.reviews
+        self._rows.put(TWINS, {min(pid, other) + max(pid, other): b""})
+        has_room = len(reviews.sources(other)) < _SOURCES_MAX
+        reviews.reopen(Review(Bytes16(other), Bytes16(pid), "linked", identifier), inherits=has_room)
+        reviews.reopen(Review(Bytes16(pid), Bytes16(other), "linked", identifier), inherits=True)
+
+    def is_news(self, pid: bytes, other: bytes) -> bool:
+        """Return whether `add` would change anything."""
+        return pid != other and not self.has(pid, other) and not self._is_decided(pid, other)
+
+    def sharing(self, pid: bytes, number: Identifier) -> list[bytes]:
+        """Return the undecided twins whose Patient lists a patient's number. Its system has no trailing slash."""
+        reviews = self._patients.reviews
+        twins = (one for one in reviews.sources(pid) if self.has(pid, one) and self._patients.is_from_fhir_server(one))
+        named = ((one, reviews.find(pid, one)) for one in twins)
+        shared = ((one, review.identifier) for one, review in named if review and review.identifier)
+        return [one for one, (system, value) in shared if (system.removesuffix("/"), value) == number]
 
     def _is_decided(self, pid: bytes, other: bytes) -> bool:
         review = self._patients.reviews.find(pid, other)

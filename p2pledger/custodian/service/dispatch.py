@@ -160,6 +160,7 @@ from p2pledger.records.wire.enrolment_wire import (
     EnrolPatients,
     EnrolWithDetails,
     IdentityConsents,
+    ListHolders,
     ListWaitingPatients,
     PatientReply,
     PatientsReply,
@@ -572,6 +573,9 @@ class CustodianDispatcher:
             case EnrolInEmergency():
                 one = await self.patients.enrol_in_emergency(request.system, request.entry, request.wait_ms / 1000)
                 return PatientsReply((one,))
+            case ListHolders(system=system, value=value):
+                await self.patients.recognise((system, value))
+                return await trio.to_thread.run_sync(self._directory.holders, system, value, request.id_system)
             case ListWaitingPatients():
                 return WaitingReply(tuple(await self.patients.waiting(request.pids)))
             case DescribePatient() | DescribePatientOf():

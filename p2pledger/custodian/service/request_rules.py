@@ -32,6 +32,7 @@ from p2pledger.records.wire.enrolment_wire import (
     EnrolInEmergency,
     EnrolPatients,
     EnrolWithDetails,
+    ListHolders,
     ListWaitingPatients,
 )
 from p2pledger.records.wire.judge_wire import JudgeRequest
@@ -125,7 +126,7 @@ _TABLE = (
     (wire.ProposeConsent | wire.ProposeEnd | wire.ListProposed, OWN | PATIENT, FAILS),
     (wire.ProposeUpstreamConsent, OWN, FAILS),
     # Patients, their keys and their proxies
-    (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers, OWN, ANSWERED),
+    (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers | ListHolders, OWN, ANSWERED),
     (GetBirthDate | GetIdentity | GetRegistration, OWN, ANSWERED),
     (EnrolPatients | EnrolWithDetails | EnrolForRead | EnrolInEmergency | ListWaitingPatients, OWN, ANSWERED),
     (IdentifyPatient, OWN, FAILS),

@@ -13,6 +13,7 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.break_glass import refusal_among
 from p2pledger.gateway.disclosure.gate import Page, Released
 from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.number_holders import chart_to_search
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE
@@ -24,7 +25,7 @@ from p2pledger.gateway.operations.record_graphs import around_encounter
 from p2pledger.gateway.operations.related import RelatedRecords
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.requests import NOBODY, count_in, offset_in, parse, types_of, unsupported
+from p2pledger.gateway.requests import count_in, offset_in, parse, types_of, unsupported
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.joins import Criteria
 from p2pledger.gateway.search.matching import LocalSearch, search_range
@@ -124,8 +125,8 @@ class SearchPages(Value, frozen=True):
         )
         patient = search.patient
         if search.identifier is not None:
-            named = await self.records.resolve_identifier(self.query, search.identifier)
-            patient = named if named is not None and patient in (None, named) else NOBODY
+            holders = await self.records.resolve_identifier(self.query, search.identifier)
+            patient = await chart_to_search(self.query, self.directory, holders, patient, resource_type)
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
         first = replace(first, includes=search.includes, subset=search.subset, joins=search.joins, start=search.offset)
         first = replace(first, is_list=search.is_list, enough=self._enough(given))

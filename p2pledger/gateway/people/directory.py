@@ -1,5 +1,6 @@
 """Define the interface through which the gateway looks up staff and patients, in a member's tables or in a wallet."""
 
+from collections.abc import Sequence
 from typing import Protocol
 
 from p2pledger.client.ledger import LedgerClient
@@ -42,6 +43,9 @@ class PeopleDirectory(Protocol):
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
         """Return all (system, value) identifiers of the patient who has the given one, written `SYSTEM|VALUE`."""
+
+    async def holders(self, token: str) -> Sequence[Sequence[str]]:
+        """Return our FHIR ids of each patient who has an identifier, including those of her merged charts."""
 
     async def chart(self, pid: bytes) -> Chart:
         """Return the state that currently decides access to a patient's records."""

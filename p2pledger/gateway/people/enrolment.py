@@ -237,6 +237,8 @@ class UpstreamPatients:
         """Return the pid under which to break the glass. It is provisional while enrolment is held after a restore."""
         if (found := await self._find_at_first_sight(patient)) is not None and found.pid is not None:
             return found.pid
+        if found is not None:  # This request carries no name, so her numbers alone could make her somebody else.
+            return await self.custodian.enrol_in_emergency(self.system, PatientEntry(patient), self.wait_s)
         entry = next(iter(await self._entries([patient])), None)
         return None if entry is None else await self.custodian.enrol_in_emergency(self.system, entry, self.wait_s)
 
@@ -250,9 +252,10 @@ class UpstreamPatients:
         return replies[key]
 
     async def enrol_by_identifiers(self, identifiers: Sequence[tuple[str, str]]) -> None:
-        """Enrol the server's patients who have one of these identifiers, before a client writes it into a Patient.
+        """Enrol the server's patients who have one of these identifiers.
 
-        The first Patient that is seen with an identifier gets the identity that an admission has created for it.
+        The first Patient that is seen with an identifier gets the identity that an admission has created for it, so
+        call this before a client writes an identifier into a Patient.
         """
         if entries := await self.with_identifiers(identifiers):
             await self.custodian.enrol_patients(self.system, entries, self.wait_s)

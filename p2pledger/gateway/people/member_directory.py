@@ -195,10 +195,18 @@ class MemberDirectory:
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
         """Return the (system, value) identifiers of the patient who has the given one, written `SYSTEM|VALUE`."""
-        system, _, value = token.rpartition("|")
-        if not value or len(value) > IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX or system == PID_SYSTEM:
+        identifier = _identifier_in(token)
+        return () if identifier is None else await self.custodian.identifiers(*identifier)
+
+    async def holders(self, token: str) -> Sequence[Sequence[str]]:
+        """Return our FHIR ids of each patient who has an identifier, including those of her merged charts."""
+        if (identifier := _identifier_in(token)) is None:
             return ()
-        return await self.custodian.identifiers(system, value)
+        found = await self.custodian.holders(*identifier, self.people)
+        if found.unnamed and self.enrolment is not None:  # Her Patient may list only an earlier number.
+            await self.enrolment.enrol_by_identifiers(found.unnamed)
+            found = await self.custodian.holders(*identifier, self.people)
+        return found.patients
 
     async def chart(self, pid: bytes, linked: Sequence[bytes] = ()) -> Chart:
         """Return the state that decides access to a patient now. `linked` has duplicates that may not be recorded."""
@@ -252,3 +260,10 @@ class MemberDirectory:
     async def index_dummy_record(self, resource_type: str) -> None:
         """Make as many requests as `index` would, so that a missing record looks like a hidden one."""
         await self.handles.of_type(NOBODY, resource_type)
+
+
+def _identifier_in(token: str) -> tuple[str, str] | None:
+    """Parse `SYSTEM|VALUE` or a bare value. Return None if no patient can have this identifier."""
+    system, _, value = token.rpartition("|")
+    is_possible = 0 < len(value) <= IDENTIFIER_MAX and len(system) <= IDENTIFIER_MAX and system != PID_SYSTEM
+    return (system, value) if is_possible else None

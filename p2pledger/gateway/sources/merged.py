@@ -73,8 +73,8 @@ class MergedReader:
             raise RequestError(NO_METHOD)
         return await self.own.records.history(query, *path)
 
-    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
-        """Return our own id for the patient with this identifier."""
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> Sequence[str]:
+        """Return our own ids for the patients with this identifier."""
         return await self.own.records.resolve_identifier(query, identifier)
 
     async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:

@@ -18,6 +18,7 @@ from p2pledger.gateway.disclosure.authoriser import Authoriser, Verdict
 from p2pledger.gateway.disclosure.break_glass import refusal_by_merge
 from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
+from p2pledger.gateway.disclosure.number_holders import holders_in_table, holders_with
 from p2pledger.gateway.disclosure.prediction import Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SERVICE, NOT_FOUND, WRONG_PATIENT
@@ -26,6 +27,7 @@ from p2pledger.gateway.labels.lookup import LOOKUP_FAILED
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import supports_search
+from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.search.definitions import PARAMETERS, patient_filter, values_at
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to, targets_in
@@ -36,7 +38,7 @@ from p2pledger.gateway.sources.matches import Listing, Match, Matcher, Preview, 
 from p2pledger.gateway.sources.page_fetch import CountVisible, PageFetch
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED, MERGED_UNNAMED
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, may_mention
-from p2pledger.gateway.time_limits import allow_time_for
+from p2pledger.gateway.time_limits import allow_time_for, time_left_s
 from p2pledger.gateway.upstream.charts import (
     ChartRecord,
     in_charts,
@@ -44,7 +46,7 @@ from p2pledger.gateway.upstream.charts import (
     place,
     read_if_exists,
 )
-from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult, is_outage, responses_within
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
 from p2pledger.gateway.upstream.notices import ONLY_LATEST
@@ -260,14 +262,25 @@ class OverlayReader:
 
     # In one chart
 
-    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
-        """Resolve an identifier with both the patient index and the upstream server, if that supports the search."""
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> Sequence[str]:
+        """Ask the identifier table and the upstream server who has a number. In an emergency, the table suffices."""
         people = self.authoriser.directory
-        ids = {value for system, value in await people.identifiers(identifier) if system == people.people}
-        if supports_search(await self.upstream.capabilities(), "Patient", "identifier"):
-            found = (await self.upstream.find(("Patient",), [("identifier", identifier)])).items
-            ids |= {str(one.resource.get("id")) for one in found if _has_identifier(one, identifier)}
-        return ids.pop() if len(ids) == 1 else None
+        if not query.is_emergency_read:
+            return await holders_with(query, people, identifier, await self._listing(identifier))
+        try:
+            with responses_within(time_left_s() / 3):
+                return await holders_with(query, people, identifier, await self._listing(identifier))
+        except RequestError as failure:
+            if is_outage(failure) and {*(found := await holders_in_table(query, people, identifier))} - {NOBODY}:
+                return found
+            raise
+
+    async def _listing(self, identifier: str) -> set[str]:
+        """Return the ids of the server's Patients that list an identifier, if it supports that search."""
+        if not supports_search(await self.upstream.capabilities(), "Patient", "identifier"):
+            return set()
+        found = (await self.upstream.find(("Patient",), [("identifier", identifier)])).items
+        return {str(one.resource.get("id")) for one in found if _has_identifier(one, identifier)}
 
     async def search(
         self,

@@ -17,6 +17,7 @@ from msgspec import structs
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.number_holders import only_holder
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.export_terms import OUTCOMES
@@ -106,7 +107,7 @@ class OverlayExport:
         identifier = entity.get("identifier")
         if "reference" not in entity and isinstance(identifier, dict) and entity.get("type", "Patient") == "Patient":
             token = f"{identifier.get('system', '')}|{identifier.get('value')}"
-            found = await task.attempt(lambda: self._records.resolve_identifier(task.query(), token))
+            found = only_holder(await task.attempt(lambda: self._records.resolve_identifier(task.query(), token)))
             return ("", "") if found is None else ("Patient", found)
         return target_of(entity.get("reference"), self._upstream.base) or ("", "")
 

@@ -240,9 +240,9 @@ class RemoteGatewayReader:
         """Refuse, because another organisation is only asked about one patient."""
         raise RequestError(NEEDS_PATIENT)
 
-    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
-        """Return None, because a reader names the patient by id."""
-        return None
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> Sequence[str]:
+        """Return nobody, because a reader names the patient by id."""
+        return ()
 
     async def search(
         self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice

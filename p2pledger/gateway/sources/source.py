@@ -36,8 +36,8 @@ class RecordSource(Protocol):
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return all versions of a resource."""
 
-    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
-        """Return the id of the patient with this identifier, or None. The reader must not be told which it was."""
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> Sequence[str]:
+        """Return the ids of the patients with this identifier. The reader must not be told whether there are any."""
 
     async def search(
         self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice

@@ -17,6 +17,7 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.break_glass import refusal, refusal_as_warning, refusal_by_merge
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
+from p2pledger.gateway.disclosure.number_holders import holders_in_table
 from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN, requester_of
@@ -429,10 +430,9 @@ class VaultReader:
         """Refuse, because a vault can only be searched for one patient."""
         raise RequestError(NEEDS_PATIENT)
 
-    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> Sequence[str]:
         """Look the patient up in this organisation's own identifier table."""
-        known = await self.directory.identifiers(identifier)
-        return next((value for system, value in known if system == self.directory.people), None)
+        return await holders_in_table(query, self.directory, identifier)
 
     async def search(
         self,

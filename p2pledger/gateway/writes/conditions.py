@@ -7,7 +7,7 @@ search is logged like any other. If it misses a hidden record, the write is refu
 import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import TypeAlias, TypeVar
 from urllib.parse import parse_qsl, urlencode
@@ -18,9 +18,11 @@ import trio
 
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
+from p2pledger.gateway.disclosure.number_holders import holders_in_table, holders_with, only_holder
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.people import cached_directory
 from p2pledger.gateway.people.enrolment import is_fhir_id
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY, parse, unsupported
@@ -48,6 +50,7 @@ from p2pledger.health.fhir.filing import is_retracted
 from p2pledger.health.fhir.resources import local_id, objects_in
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.subjects import subjects_of
+from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.service.database.locks import Locks
 from p2pledger.service.http.errors import Fault, RequestError
 
@@ -196,7 +199,7 @@ class Conditions:
             return in_token, tuple(parameters)
         if search.identifier is None:
             return search.patient, search.parameters
-        found = await self.records.resolve_identifier(self.query, search.identifier)
+        found = only_holder(await self.records.resolve_identifier(self.query, search.identifier))
         return found if found is not None and search.patient in (None, found) else NOBODY, search.parameters
 
     async def check_create(
@@ -418,7 +421,8 @@ class Conditions:
         if search[0] in self._entries:
             return self._entries[search[0]]
         try:
-            found = await self._only_match(*search)
+            number = self._patient_number(search[0])
+            found = await (self._only_match(*search) if number is None else self._patient_with(number))
         except RequestError as failure:
             if failure.fault.status == 400:
                 raise RequestError(replace(failure.fault, status=422)) from failure
@@ -426,6 +430,35 @@ class Conditions:
         if found is None:
             raise RequestError(BAD_REFERENCE)
         return name_of(found)
+
+    def _patient_number(self, condition: _Condition) -> str | None:
+        """Return the identifier in a condition that asks only for the Patient who has it."""
+        kind, parameters = condition
+        is_by_number = kind == "Patient" and [name for name, _ in parameters] == ["identifier"]
+        return parse(self.interface, kind, parameters, is_strict=True).identifier if is_by_number else None
+
+    async def _patient_with(self, number: str) -> ExtractedResource | None:
+        """Return the Patient that a reference means by a number, which perhaps only the identifier table has."""
+        parameters, directory = (("identifier", number),), self.records.authoriser.directory
+        if self.query.is_source:
+            listed = await self._matches_for_source("Patient", parameters, None)
+            self.stored.note(listed[:2])
+            if listed:
+                return await self._only_patient(number, {str(one.resource.get("id")): one for one in listed})
+        elif (visible := await self._only_match(("Patient", parameters), None)) is not None:
+            return visible
+        patient = only_holder(await holders_in_table(self.query, directory, number))
+        return None if patient is None else await self._only_match(("Patient", (("_id", patient),)), None)
+
+    async def _only_patient(self, number: str, listed: Mapping[str, ExtractedResource]) -> ExtractedResource:
+        """Return a Patient that lists a number. Raise AMBIGUOUS if somebody else has it too, if only in the table."""
+        holders = [*listed]
+        # An outage of the vault service must not stop a result.
+        with trio.move_on_after(cached_directory.REPLY_TIMEOUT_S), suppress(Unavailable, PeerFault):
+            holders = await holders_with(self.query, self.records.authoriser.directory, number, listed)
+        if (patient := only_holder(holders) or NOBODY) not in listed:
+            raise RequestError(AMBIGUOUS)
+        return listed[patient]
 
 
 def without_repeats(sent: Sequence[WriteRequest], bases: Sequence[str]) -> tuple[list[WriteRequest], list[int]]:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 
 import structlog
 
+from p2pledger.gateway.disclosure.number_holders import only_holder
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
 from p2pledger.gateway.errors import NO_SCOPE, NOT_FOUND
@@ -181,5 +182,5 @@ class VaultConditions:
         if number not in self._patients:
             if len(self._patients) == CONDITIONS_MAX:
                 raise RequestError(TOO_MANY)
-            self._patients[number] = await self.records.resolve_identifier(self.query, number)
+            self._patients[number] = only_holder(await self.records.resolve_identifier(self.query, number))
         return self._patients[number]

@@ -108,6 +108,19 @@ class ListWaitingPatients(Record, frozen=True, tag=91):
     pids: Annotated[tuple[Bytes16, ...], Meta(max_length=ENTRIES_MAX)]
 
 
+class ListHolders(Record, frozen=True, tag=481):
+    """Ask which patients have an identifier. Reply: HoldersReply.
+
+    Release 0.4.0 and earlier refuse this request with E_FORMAT.
+    """
+
+    system: _Text
+    """Empty for any system."""
+    value: _Text
+    id_system: _Text
+    """The identifier system of the gateway's FHIR ids."""
+
+
 class DescribePatient(Record, frozen=True, tag=94):
     """Fetch what `DescribeChart` does, and also the paper consents and merged identities. Reply: PatientReply."""
 
@@ -168,6 +181,15 @@ class WaitingReply(Record, frozen=True, tag=93):
     pids: tuple[Bytes16, ...]
 
 
+class HoldersReply(Record, frozen=True, tag=481):
+    """The patients who have an identifier. Merged identities count as one patient."""
+
+    patients: tuple[tuple[str, ...], ...]
+    """Each patient's ids, if she has any. That of the identity with the identifier comes first."""
+    unnamed: tuple[tuple[str, str], ...] = ()
+    """If there is one patient and she has no id yet: her other record numbers, by which to look for her Patient."""
+
+
 class IdentityConsents(Record, frozen=True):
     """The consents of one identity."""
 
@@ -224,8 +246,11 @@ EnrolmentRequest: TypeAlias = (
     | EnrolForRead
     | EnrolInEmergency
     | ListWaitingPatients
+    | ListHolders
     | DescribePatient
     | DescribePatientOf
     | DescribeConsents
 )
-EnrolmentReply: TypeAlias = PatientsReply | ReadEnrolment | WaitingReply | PatientReply | ConsentsDescription
+EnrolmentReply: TypeAlias = (
+    PatientsReply | ReadEnrolment | WaitingReply | HoldersReply | PatientReply | ConsentsDescription
+)
