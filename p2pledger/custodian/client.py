@@ -663,9 +663,12 @@ class CustodianClient:
         """Return the birth date of one of the organisation's patients, or an empty string if it is unknown."""
         return (await self.links.ask(self.address, GetBirthDate(Bytes16(pid)), BirthDate)).date
 
-    async def identity(self, pid: bytes, systems: Sequence[str]) -> SharedIdentity:
+    async def identity(
+        self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None = None
+    ) -> SharedIdentity:
         """Return a patient's identifiers in these systems and her birth date. Release 0.4.0 raises E_FORMAT."""
-        return (await self.links.ask(self.address, GetIdentity(Bytes16(pid), tuple(systems)), IdentityReply)).identity
+        request = GetIdentity(Bytes16(pid), systems, on_server)
+        return (await self.links.ask(self.address, request, IdentityReply)).identity
 
     async def registration(self, pid: bytes) -> bytes:
         """Return the Patient resource that stands in for a missing record. Release 0.4.0 has none."""

@@ -365,8 +365,9 @@ class VaultSection(_Section, frozen=True):
     they sign in at a gateway.
     """
     identifiers: str = ""
-    """The identifier systems, separated by commas, by which staff consoles find a patient's charts at other hospitals,
-    and by which `partners` may find them here. Name only systems that give each person a number of their own, such as a
+    """The identifier systems, separated by commas, by which consoles and the gateway find a patient's charts at other
+    hospitals, and by which `partners` find them in the vault. A gateway in front of a FHIR server finds an open chart
+    by any identifier that a partner sends. Name only systems that give each person a number of their own, such as a
     national one. Empty: none.
     """
 

@@ -10,6 +10,7 @@ from p2pledger.custodian.patients.details import PatientRecord, is_placeholder
 from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld
 from p2pledger.custodian.patients.enrolment_rows import ELSEWHERE, EnrolmentRows
 from p2pledger.custodian.patients.index import Identifier
+from p2pledger.custodian.patients.retractions import RetractionRows
 from p2pledger.custodian.patients.reviews import Review
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16
@@ -142,10 +143,12 @@ class Admissions:
     def _update_identifiers(self, pid: Bytes16, record: PatientRecord) -> None:
         """Enter the identifiers that are free. An identity never gets a second record number in one system."""
         patients = self.patients
-        held = patients.index.identifiers(pid)
+        held, retracted = patients.index.identifiers(pid), []
         if record.is_correction and record.numbers:
             replaced = {*record.withdrawn, *(system for system, _ in record.identifiers)} - record.record_systems
-            patients.drop(pid, [one for one in held if one[0] in replaced and one not in record.identifiers])
+            retracted = [one for one in held if one[0] in replaced and one not in record.identifiers]
+            patients.drop(pid, retracted)
+        RetractionRows(patients.rows).update(pid, retracted, record.identifiers)
         numbered = {system.removesuffix("/") for system, _ in held}
         for one in sorted(record.identifiers, key=lambda one: one not in held):
             is_second = one[0] in record.record_systems and one[0].removesuffix("/") in numbered

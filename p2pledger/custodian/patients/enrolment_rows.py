@@ -61,6 +61,13 @@ def fhir_ids(stored: Tables | Rows) -> Iterator[Identifier]:
     return (one.source for row in rows for one in row)
 
 
+def copied_identifiers(rows: Rows, pid: bytes) -> set[Identifier]:
+    """Return the identifiers that a patient has only because a Patient resource lists them."""
+    data = rows.get(COPIED, pid)
+    copied = () if data is None else decode(tuple[_Copied, ...], data, ROW_BYTES_MAX)
+    return {one for each in copied for one in each.identifiers}
+
+
 @dataclass(frozen=True)
 class EnrolmentRows:
     """The organisation's patients, inside one database transaction."""
@@ -404,7 +411,7 @@ class EnrolmentRows:
 
     def copied_identifiers(self, pid: bytes) -> set[Identifier]:
         """Return the identifiers that a patient has only because a Patient resource lists them."""
-        return {one for copied in self._copied(pid) for one in copied.identifiers}
+        return copied_identifiers(self.rows, pid)
 
     def _copied(self, pid: bytes) -> tuple[_Copied, ...]:
         data = self.rows.get(COPIED, pid)

@@ -1,13 +1,14 @@
 """Match patients by the identifiers that hospitals share, such as a national number (`vault.identifiers`).
 
-They come from the identifier table, and from the vault's Patient resources, which `record ingest` stores without adding
-to that table. The index of those lives only in memory and merely proposes candidates: each is read again, so a
-corrected or erased identifier never matches.
+This module alone says which identifiers a patient is found by, for consoles and gateways. They come from the identifier
+table and from her Patient resource, which is in the vault or which a gateway has read from its FHIR server. The index
+of the vault's Patients lives only in memory and merely proposes candidates: each is read again, so a corrected or
+erased identifier never matches.
 """
 
 import json
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -15,10 +16,13 @@ import trio
 
 from p2pledger.custodian.patients.details import DetailRows, is_placeholder
 from p2pledger.custodian.patients.enrolment_hold import HoldRows
+from p2pledger.custodian.patients.enrolment_rows import copied_identifiers
 from p2pledger.custodian.patients.index import Identifier, IndexRows, identifiers_in
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.patient_resource import patient_resource
+from p2pledger.custodian.patients.retractions import RetractionRows
 from p2pledger.custodian.patients.reviews import ReviewRows
+from p2pledger.custodian.patients.shared_numbers import Numbers, bare, have_one_in_common, spellings
 from p2pledger.custodian.service.database import Tables
 from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
 from p2pledger.records.vault import Vault
@@ -53,17 +57,16 @@ class SharedIdentities:
         identity = await self.in_systems(pid, self._systems) if self._systems else SharedIdentity()
         return identity if identity.identifiers else SharedIdentity()
 
-    async def in_systems(self, pid: bytes, systems: Collection[str]) -> SharedIdentity:
-        """Like `of`, but for these systems and in their spelling. A gateway can share others with each member."""
+    async def in_systems(
+        self, pid: bytes, systems: Collection[str], on_server: Sequence[Identifier] | None = None
+    ) -> SharedIdentity:
+        """Like `of`, but for these systems and in their spelling. A gateway can share others with each member.
+
+        `on_server` has the identifiers in her Patient resource, if a gateway has just read that from its FHIR server.
+        """
         spelt = {one.removesuffix("/"): one for one in systems}
-
-        def read() -> SharedIdentity:
-            identifiers, born = self._describe(pid)
-            with self._tables.reading() as rows:
-                own = [one for one in identifiers if one[0] in spelt and not ReviewRows(rows).is_shared(one, pid)]
-            return SharedIdentity(tuple((spelt[system], value) for system, value in own[:IDENTIFIERS_MAX]), born)
-
-        return await trio.to_thread.run_sync(read)
+        found, born = await trio.to_thread.run_sync(self._of_person, pid, spelt.keys(), on_server)
+        return SharedIdentity(tuple((spelt[system], value) for system, value in found[:IDENTIFIERS_MAX]), born)
 
     async def birth_date(self, pid: bytes) -> str:
         """Return a patient's birth date, or an empty string if it is unknown."""
@@ -75,7 +78,7 @@ class SharedIdentities:
         with trio.move_on_after(_INDEXING_S):
             await self._index_new()
             is_complete = True
-        candidates = {pid for one in identifiers for pid in self._in_vault.get(one, set()).copy()}
+        candidates = {pid for one in identifiers for pid in self._in_vault.get(bare(one), set()).copy()}
         found = await trio.to_thread.run_sync(self._holders, identifiers, candidates)
         if not found and not is_complete:
             raise Unavailable("the vault's patients are still being indexed; try again later")
@@ -91,15 +94,16 @@ class SharedIdentities:
         if await trio.to_thread.run_sync(lacks_names):
             raise Unavailable("after a restore, the identifier table lacks patients; try again later")
 
-    async def is_one_person(self, pids: Collection[bytes], birth_date: str) -> bool:
-        """Return whether these identities are merged, and may have been born on this date as far as both are known."""
+    async def is_one_person(self, pids: Collection[bytes], identity: SharedIdentity) -> bool:
+        """Return whether these identities are merged, and agree with this one as far as both are known."""
 
         def check() -> bool:
             first, *others = pids
             with self._tables.reading() as rows:
                 is_merged = set(others) <= set(MergeRows(rows).group(first))
-            dates = (self._describe(pid)[1] for pid in pids)
-            return is_merged and all(one.startswith(birth_date) or birth_date.startswith(one) for one in dates)
+            known, wanted, date = [*map(self._describe, pids)], self.shared(identity.identifiers), identity.birth_date
+            is_certain = not wanted or any(have_one_in_common(wanted, numbers.certain) for numbers, _ in known)
+            return is_merged and is_certain and all(born.startswith(date) or date.startswith(born) for _, born in known)
 
         return await trio.to_thread.run_sync(check)
 
@@ -109,21 +113,64 @@ class SharedIdentities:
             with suppress(StoreError):  # Each lookup tries again, and reports the failure.
                 await self._index_new()
 
-    def _describe(self, pid: bytes) -> tuple[list[Identifier], str]:
-        resource = patient_resource(self._vault, self._vault.chart(pid))
+    def _of_person(
+        self, pid: bytes, systems: Collection[str], on_server: Sequence[Identifier] | None
+    ) -> tuple[list[Identifier], str]:
+        """Return the identifiers of a patient and of those merged with her. The table serves while the vault fails."""
         with self._tables.reading() as rows:
-            entered, born = IndexRows(rows).identifiers(pid), DetailRows(rows).of(pid).born
-        return _usable([*entered, *_in_use(resource)]), born or str(resource.get("birthDate") or "")[:10]
+            group = dict.fromkeys((pid, *MergeRows(rows).group(pid)))
+        known, failure = list[tuple[Numbers, str]](), None
+        for one in group:
+            try:
+                known.append(
+                    self._describe(one) if one != pid or on_server is None else self._on_server(pid, on_server)
+                )
+            except (StoreError, Rejected, Unavailable) as error:
+                known.append(self._compared(one, {}))
+                failure = error
+        found = dict.fromkeys(one for numbers, _ in known for one in numbers.certain if one[0] in systems)
+        # The other hospital compares birth dates, so a second registration on the server need not close its chart.
+        listed = _usable(on_server or ())
+        own = [one for one in found if one in listed or not self._is_shared(one, group)]
+        if failure is not None and not own:
+            raise failure
+        return own, next((born for _, born in known if born), "")
+
+    def _describe(self, pid: bytes) -> tuple[Numbers, str]:
+        return self._compared(pid, patient_resource(self._vault, self._vault.chart(pid)))
+
+    def _compared(self, pid: bytes, resource: Mapping[str, Any]) -> tuple[Numbers, str]:
+        """Return an identity's numbers and birth date, given its Patient resource in the vault."""
+        with self._tables.reading() as rows:
+            entered, retracted = IndexRows(rows).identifiers(pid), RetractionRows(rows).of(pid)
+            born = DetailRows(rows).of(pid).born or str(resource.get("birthDate") or "")[:10]
+        return Numbers.of(_usable(entered), _usable(_in_use(resource)), _usable(retracted)), born
+
+    def _on_server(self, pid: bytes, listed: Sequence[Identifier]) -> tuple[Numbers, str]:
+        """Like `_compared`, but with the table as it will be once it has copied a FHIR server's Patient anew."""
+        with self._tables.reading() as rows:
+            index, copied = IndexRows(rows), copied_identifiers(rows, pid)
+            entered = [one for one in index.identifiers(pid) if one not in copied]
+            entered += (one for one in listed if (holder := index.find(one)) is None or holder.pid == pid)
+            retracted, born = RetractionRows(rows).of(pid), DetailRows(rows).of(pid).born
+        return Numbers.of(_usable(entered), _usable(listed), _usable(retracted)), born
+
+    def _is_shared(self, identifier: Identifier, group: Collection[bytes]) -> bool:
+        return any(one not in group for one in self._sharers(identifier))
+
+    def _sharers(self, identifier: Identifier) -> list[bytes]:
+        """Return the patients who were all given one identifier, except those whose number has been corrected."""
+        with self._tables.reading() as rows:
+            sharers = ReviewRows(rows).sharers(identifier)
+        return [one for one in sharers if not self._compared(one, {})[0].excludes(identifier)]
 
     def _holders(self, identifiers: Collection[Identifier], candidates: Collection[bytes]) -> list[bytes]:
-        found = []
         with self._tables.reading() as rows:
-            for identifier in identifiers:
-                person = IndexRows(rows).find(identifier)
-                if person is not None and person.custodian == self._organisation:
-                    found += [person.pid, *ReviewRows(rows).sharers(identifier)]
-        found += [pid for pid in sorted(candidates) if not set(identifiers).isdisjoint(self._describe(pid)[0])]
-        return [*dict.fromkeys(found)]
+            people = {one: IndexRows(rows).find(one) for one in spellings(identifiers)}
+        entered = {name: one.pid for name, one in people.items() if one and one.custodian == self._organisation}
+        named = dict.fromkeys((*entered.values(), *sorted(candidates)))
+        found = [pid for pid in named if self._describe(pid)[0].may_include(identifiers)]
+        return [*dict.fromkeys((*found, *(pid for one in entered for pid in self._sharers(one))))]
 
     async def _index_new(self) -> None:
         async with self._indexing:
@@ -137,13 +184,13 @@ class SharedIdentities:
                 manifest = self._vault.manifest(batch_id)
                 for entry in (one for one in manifest.entries if one.resource_type == "Patient"):
                     for identifier in self.shared(_in_use(json.loads(self._vault.open_entry(manifest, entry)))):
-                        self._in_vault[identifier].add(manifest.pid)
+                        self._in_vault[bare(identifier)].add(manifest.pid)
                 self._feed.mark_read(batch_id)
 
 
 def _usable(identifiers: Collection[Identifier]) -> list[Identifier]:
-    bare = dict.fromkeys((system.removesuffix("/"), value) for system, value in identifiers)
-    return [one for one in bare if len(one[1]) <= TEXT_MAX and not is_placeholder(one[1])]
+    unique = dict.fromkeys((system.removesuffix("/"), value) for system, value in identifiers)
+    return [one for one in unique if len(one[1]) <= TEXT_MAX and not is_placeholder(one[1])]
 
 
 def _in_use(patient: Mapping[str, Any]) -> list[Identifier]:

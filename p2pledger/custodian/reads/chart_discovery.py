@@ -56,7 +56,7 @@ class ChartDiscovery:
             if coverage is None:
                 continue
             is_compared = request.pid is None or request.identity.birth_date
-            if is_compared and not await self.identities.is_one_person(pids, request.identity.birth_date):
+            if is_compared and not await self.identities.is_one_person(pids, request.identity):
                 return ChartFound("doubtful")
             return await self._describe(Bytes16(pid), coverage)
         if request.pid is None:

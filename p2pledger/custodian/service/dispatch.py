@@ -472,7 +472,7 @@ class CustodianDispatcher:
             case GetBirthDate():
                 return BirthDate(await self.identities.birth_date(request.pid))
             case GetIdentity():
-                return IdentityReply(await self.identities.in_systems(request.pid, request.systems))
+                return IdentityReply(await self.identities.in_systems(request.pid, request.systems, request.on_server))
             case GetRegistration():
                 found = await trio.to_thread.run_sync(registered_patient, self._directory, self.lost, request.pid)
                 return RegistrationReply(found)

@@ -1,6 +1,6 @@
 """Cache the names that the custodian service supplies, so that staff can read recently opened charts while it is down.
 
-Names are pids, consent cards and handles. They permit nothing: consents are never cached here.
+Names are pids, identifiers, consent cards and handles. They permit nothing: consents are never cached here.
 """
 
 from collections.abc import Awaitable, Callable, Hashable, Sequence
@@ -17,6 +17,7 @@ from p2pledger.custodian.reads.deciding_state import NOBODY
 from p2pledger.gateway.labels.handles import DUMMY_NAME
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.records.wire.custodian_wire import HandleKind
+from p2pledger.records.wire.discovery_wire import SharedIdentity
 from p2pledger.records.wire.enrolment_wire import PatientEntry, ReadEnrolment
 
 T = TypeVar("T")
@@ -81,6 +82,12 @@ class CachingCustodianClient(CustodianClient):
 
     async def person(self, system: str, value: str) -> tuple[bytes, bytes] | None:
         return await self.cache.ask(("person", system, value), partial(CustodianClient.person, self, system, value))
+
+    async def identity(
+        self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None = None
+    ) -> SharedIdentity:
+        ask = partial(CustodianClient.identity, self, pid, systems, on_server)
+        return await self.cache.ask(("identity", pid, systems, on_server), ask)
 
     def cached_pid(self, system: str, value: str) -> bytes | None:
         """Return the pid of one of our patients if `person` has found it lately, without asking the service."""

@@ -15,11 +15,12 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.errors import INTERNAL_ERROR, TOO_SLOW, fault_of
 from p2pledger.gateway.federation.aliases import Aliases
+from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY
 from p2pledger.gateway.search.paging import WHOLE, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.patience import Patience
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
-from p2pledger.gateway.sources.remote import DOUBTFUL
+from p2pledger.gateway.sources.remote import DOUBTFUL, RemoteGatewayReader
 from p2pledger.gateway.sources.source import RecordSource, RefusalWithWarning
 from p2pledger.gateway.sources.table_links import UNCOMPARED, TableLinks
 from p2pledger.gateway.time_budgets import waiting_for
@@ -69,7 +70,9 @@ class SourceAnswer:
         if self.fault is not None and is_refusal_by_merge(self.fault):
             return [CLOSED_BY_MERGE if self.source.aliases is None else f"{title}: {CLOSED_BY_MERGE}"]
         if self.fault is not None:
-            return [f"Records of {title} may be missing: {_reason(self.fault)}."] if self.has_failed else []
+            return (
+                [f"Records of {title} may be missing: {_reason(self.fault, self.source)}."] if self.has_failed else []
+            )
         texts = [] if self.page is None else [*self.page.warnings]
         return texts if self.source.aliases is None else [f"{title}: {text}" for text in texts]
 
@@ -192,11 +195,14 @@ class ChartSource:
         )
 
 
-def _reason(fault: Fault) -> str:
+def _reason(fault: Fault, source: ChartSource) -> str:
     if fault is DOUBTFUL:
         return "it has a patient with the same identifier, but cannot confirm that this is the same person"
     if fault is CANNOT_COSIGN:
         return "its release cannot take a second signature, so ask again without one"
     if fault.status == 400:
         return "it cannot carry out this search"
+    is_gateway = isinstance(source.records, RemoteGatewayReader)
+    if is_gateway and fault.status >= 429 and fault not in (NO_REMOTE_GATEWAY, TOO_SLOW):
+        return "it could not be asked, because a service of this hospital or the ledger is unavailable"
     return "it refuses the gateway's request" if fault.status < 429 else "it did not answer"

@@ -26,7 +26,7 @@ from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import requester_of
 from p2pledger.gateway.disclosure.timing import DecisionTiming
-from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND
+from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NO_SERVICE, NOT_FOUND
 from p2pledger.gateway.federation.discovery import Demographics
 from p2pledger.gateway.federation.exchange import (
     NO_REMOTE_GATEWAY,
@@ -50,8 +50,9 @@ from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.health.fhir.inheritance import sources
 from p2pledger.health.fhir.spans import REMARK, ExtractedResource, LeftOut, read
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Rejected
 from p2pledger.primitives.ids import Bytes16, Millis
+from p2pledger.records.wire.discovery_wire import SharedIdentity
 from p2pledger.service.http.errors import Fault, RequestError
 from p2pledger.service.http.federation_wire import (
     PARAMETERS_MAX,
@@ -89,7 +90,7 @@ _OLD_RELEASE_MS = 60_000
 T = TypeVar("T")
 _SEARCHED = Grant(Basis.OTHER_CUSTODIAN)
 """The grant for a chart that the other member has searched, even if it has found nothing."""
-_NO_IDENTIFIER = "this patient has no shared identifier to look them up by"
+_NO_IDENTIFIER = "this patient has no shared identifier to look them up by, or our records disagree on it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -285,7 +286,8 @@ class RemoteGatewayReader:
         if shown is None:
             was_found = self._found.pop(_visit(requester, patient), None)
             # A closed chart that our table links must look like one that it does not link.
-            if pid and not was_found and self.remote.identifiers and not (await self._identity(patient))[0]:
+            is_linked = pid and not was_found and self.remote.identifiers
+            if is_linked and not (await self._identity(patient, requester)).identifiers:
                 raise RefusalWithWarning(refusal(query, member).fault, _NO_IDENTIFIER)
             raise refusal(query, member)
         locations = {
@@ -318,21 +320,24 @@ class RemoteGatewayReader:
         visit = _visit(exchange.requester, patient)
         return self._found.get(visit) or await self._flights.run(visit, partial(self._find, query, exchange, patient))
 
-    async def _identity(self, patient: str) -> tuple[tuple[tuple[str, str], ...], str]:
-        return await Demographics(self.directory, self.upstream).of(patient, self.remote.identifiers)
+    async def _identity(self, patient: str, requester: Requester) -> SharedIdentity:
+        """Return what the other member finds a patient by. A failure is ours, and must not read as its refusal."""
+        try:
+            return await Demographics(self.directory, self.upstream).of(
+                patient, self.remote.identifiers, requester.purpose
+            )
+        except Rejected as error:
+            raise RequestError(NO_SERVICE, str(error)) from error
 
     async def _find(self, query: RecordQuery, exchange: Exchange, patient: str) -> bytes | None:
-        remote = self.remote
-        identifiers, birth_date = await self._identity(patient)
-        requester, asked_ms = exchange.requester, Millis(query.now_ms)
-        request = FindPatient(
-            Bytes16(remote.organisation), requester.keys.account, requester.purpose, asked_ms, identifiers, birth_date
-        )
+        requester, ours = exchange.requester, await self._identity(patient, exchange.requester)
+        asking = Bytes16(self.remote.organisation), requester.keys.account, requester.purpose, Millis(query.now_ms)
+        request = FindPatient(*asking, ours.identifiers, ours.birth_date)
         try:
             found = await exchange.find(request)
         except OldRelease as error:
             raise RequestError(_NO_DISCOVERY) from error
-        if not identifiers:  # Only now, so that an unknown patient takes as long as one whose charts are closed.
+        if not ours.identifiers:  # Only now, so that an unknown patient takes as long as one whose charts are closed.
             raise RefusalWithWarning(NOT_FOUND, _NO_IDENTIFIER)
         if found.is_doubtful:
             raise RequestError(DOUBTFUL)

@@ -88,10 +88,12 @@ class GetIdentity(Record, frozen=True, tag=395):
     pid: Bytes16
     systems: tuple[_Text, ...]
     """The identifier systems that the gateway shares with that member."""
+    on_server: tuple[tuple[_Text, _Text], ...] | None = None
+    """Her identifiers in those systems, if the gateway has just read her Patient resource from its FHIR server."""
 
 
 class IdentityReply(Record, frozen=True, tag=395):
-    """A patient's identifiers from the identifier table and from her Patient resource, and her birth date."""
+    """The identifiers by which a patient, or one who is merged with her, is found. Also her birth date."""
 
     identity: SharedIdentity
 

@@ -64,6 +64,12 @@ async def lakeside(city: Place, roles: dict[str, Any] | None = None, **remote: A
         nursery.cancel_scope.cancel()
 
 
+async def in_emergency(place: Place, path: str) -> httpx2.Response:
+    """Break the glass."""
+    token = place.token(amr=["pwd", "otp"], auth_time=place.chain.now_ms // 1000)
+    return await place.get(path, **token, **{"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"})
+
+
 def entries(answer: httpx2.Response, mode: str = "match") -> list[dict[str, Any]]:
     """Return the resources that a Bundle has in this search mode."""
     assert answer.status_code == 200, answer.text

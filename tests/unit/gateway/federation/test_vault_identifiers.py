@@ -6,6 +6,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.writes import intake
 from p2pledger.gateway.federation.discovery import Demographics
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.wire.discovery_wire import SharedIdentity
 from tests.unit.gateway.vaults import SYSTEM, vault_place
 
 pytestmark = pytest.mark.slow
@@ -24,14 +25,16 @@ async def test_current_identifiers_in_the_shared_systems_are_sent(tmp_path, monk
         await place.take({"resourceType": "Patient", "id": "ann", "identifier": numbers, "birthDate": BORN})
         assert await ours.directory.identifiers(f"{SYSTEM}|ann") == ((SYSTEM, "ann"),)
         for system in (NATIONAL, f"{NATIONAL}/"):
-            assert await ours.of("ann", [system]) == (((system, "523-41"),), BORN)
-        assert await ours.of("nobody", [NATIONAL]) == await ours.of("ann", ["urn:other"]) == ((), "")
+            assert await ours.of("ann", [system], "TREAT") == SharedIdentity(((system, "523-41"),), BORN)
+        for name, system in (("nobody", NATIONAL), ("ann", "urn:other")):
+            assert await ours.of(name, [system], "TREAT") == SharedIdentity()
 
         async def refuse(*_):
             raise Rejected(code, "an older service, or a lost record")
 
         monkeypatch.setattr(CustodianClient, "identity", refuse)
-        for code in (Code.E_FORMAT, Code.E_NOT_FOUND):
-            assert await ours.of("ann", [SYSTEM]) == (((SYSTEM, "ann"),), BORN), code
+        code = Code.E_FORMAT
+        assert (await ours.of("ann", [SYSTEM], "TREAT")).identifiers == ((SYSTEM, "ann"),)
+        code = Code.E_NOT_FOUND
         with pytest.raises(Rejected):
-            await ours.of("ann", [NATIONAL])
+            await ours.of("ann", [NATIONAL], "TREAT")
