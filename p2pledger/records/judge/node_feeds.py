@@ -12,9 +12,10 @@ from p2pledger.client import open_ledger
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
-from p2pledger.health.wire.copy_api import FollowRows, RowChanges
+from p2pledger.health.wire.copy_api import FeedPlace, FollowRows, RowChanges
 from p2pledger.network.status_api import GetStatus, StatusReply
 from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.ids import Millis
 
 REPLY_S = 1.5
 """How long a node may take, beyond the time that it was asked to wait."""
@@ -97,9 +98,14 @@ class NodeFeeds:
         (ledger, account, _), known = self._connections(), None
         with trio.move_on_after(2 * REPLY_S), suppress(*FAULTS):
             old_until_s = self._old_until_s.pop(node, -inf)  # A node that was away may have been upgraded.
-            known = HeightOnly((await ledger.ask_with_retry(node, GetStatus(0), StatusReply)).executed)
+            status = await ledger.ask_with_retry(node, GetStatus(0), StatusReply)
+            known = HeightOnly(status.executed)
             if request.since is not None and known.height < request.since.height:
-                return None
+                if not _has_abandoned(request.since.height, status, ledger):
+                    return None
+                return RowChanges(
+                    0, request.since, FeedPlace(status.executed, Millis(status.block_time_ms)), None, True
+                )
             if trio.current_time() < old_until_s:
                 self._old_until_s[node] = old_until_s
                 return known
@@ -121,6 +127,12 @@ class NodeFeeds:
 def height_of(news: RowChanges | HeightOnly) -> int:
     """Return the height that a node has reached."""
     return news.until.height if isinstance(news, RowChanges) else news.height
+
+
+def _has_abandoned(height: int, status: StatusReply, ledger: LedgerClient) -> bool:
+    """Tell whether a node is the only validator and votes without this block, which will therefore never come back."""
+    validators = [seat.node for seat in ledger.epochs.charters.newest.validators.members]
+    return status.n == 1 and validators == [status.node] and status.is_ready and status.height < height
 
 
 def _checked(reply: RowChanges, request: FollowRows) -> RowChanges:

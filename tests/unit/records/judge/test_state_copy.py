@@ -8,6 +8,7 @@ from unittest.mock import patch
 
 import pytest
 import trio
+from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from p2pledger.client.links import Links
@@ -23,7 +24,9 @@ from p2pledger.health.deciding_rows import MemberRows
 from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.health.wire.copy_api import FeedPlace, FollowRows, RowChanges
+from p2pledger.home.home import Home
 from p2pledger.node.client_port import row_feed
+from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, Rejected, StoreError
@@ -47,9 +50,9 @@ KEYS = copy_keys(bytes(32), bytes(32))
 class Member:
     """The first of four members, with a service that keeps a copy."""
 
-    def __init__(self, network, nursery, path):
+    def __init__(self, network, nursery, path, homes=None):
         self.network, self.nursery, self.path = network, nursery, path
-        self.chain = Chain(founded("deny", True)[0])
+        self.chain = Chain(homes or founded("deny", True)[0])
         self.accounts = self.chain.members
 
     async def connect(self):
@@ -171,6 +174,33 @@ async def test_a_gap_is_noticed_and_the_copy_is_filled_again(member):
             await member.start()
         assert [one["event"] for one in logs if "copy" in one["event"]] == ["state_copy_has_gap", "state_copy_filled"]
         assert member.has(missed)
+
+
+@pytest.mark.parametrize("members", [1, 2])
+def test_a_copy_drops_the_blocks_that_the_only_validator_has_abandoned(tmp_path, monkeypatch, members):
+    """One of several validators is merely behind, so its copy keeps the later rows."""
+    monkeypatch.setattr("tests.privacy.harness.chain.NODE_PORTS", NODE_PORTS[:members])
+    names = [(f"Hospital {number}", "hospital") for number in range(members)]
+    made = create_consortium(tmp_path / "homes", names, name="Few", created_ms=int(machine.START_S * 1000) - 1000)
+
+    async def main(network):
+        async with trio.open_nursery() as nursery:
+            member = Member(network, nursery, tmp_path / "copy.db", [Home.load(one.home, {}) for one in made])
+            await member.connect()
+            await member.start()
+            await member.stop()
+            later = state_keys.identity(bytes(16))
+            with closing(CopyFile(member.path, KEYS)) as file:
+                file.write([(later, b"row")], replace(file.progress, place=FeedPlace(1_000, 0)))
+            await member.start()
+            assert (later in member.rows()) == (members > 1)
+            if members == 1:
+                key = member.restrict(member.patient("ann"))
+                await trio.sleep(1)
+                assert member.has(key)
+            nursery.cancel_scope.cancel()
+
+    machine.run(1, main)
 
 
 @at_a_member
