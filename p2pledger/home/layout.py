@@ -203,6 +203,11 @@ class Layout:
         return self.root / "lost-batches"
 
     @property
+    def abandoned_blocks(self) -> Path:
+        """Says which blocks the only validator has abandoned, until the operator has accepted their loss."""
+        return self.root / "abandoned-blocks"
+
+    @property
     def vault_copies(self) -> Path:
         """The replicas that we keep for other custodians, with a subfolder for each custodian."""
         return self.root / "vault-copies"

@@ -39,7 +39,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent, load_all
 from p2pledger.health.identity.directory import Identity
-from p2pledger.home.files import replace_file
+from p2pledger.home.files import read_text, replace_file
 from p2pledger.home.home import Home
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
@@ -87,7 +87,8 @@ UNCOUNTED = (
     ),
     Loss(
         "access details (which records each request showed) and reasons for emergency access",
-        "they cannot be recovered. The patients' logs on the chain are whole, and 'audit details' names the period",
+        "they cannot be recovered, and 'audit details' names the period. The patients' logs on the chain are whole, "
+        "unless you have abandoned blocks",
     ),
     Loss(
         "accesses that a gateway or an emergency summary had journalled, but not yet sent to the chain",
@@ -137,6 +138,7 @@ def accept_losses(home: Home, tables: Tables) -> None:
         replace_file(home.layout.lost_batches, lines.encode())
     for one in restores:
         tables.put(RESTORES, replace(one, is_accepted=True).row())
+    home.layout.abandoned_blocks.unlink(missing_ok=True)
 
 
 def period_of(restores: Sequence[Restore]) -> str:
@@ -147,7 +149,7 @@ def period_of(restores: Sequence[Restore]) -> str:
 
 def counted_losses(home: Home, tables: Tables, now_ms: int) -> list[Loss]:
     """Return what the chain shows to be missing now. Blocks, and raises ConfigError or StoreError."""
-    losses, restores = [*_lost_patients(home, tables)], open_restores(tables)
+    losses, restores = [*_lost_blocks(home), *_lost_patients(home, tables)], open_restores(tables)
     if restores and home.state.is_dir():
         losses += _lost_records(home)
         with home_state(home) as state:
@@ -157,6 +159,19 @@ def counted_losses(home: Home, tables: Tables, now_ms: int) -> list[Loss]:
             losses += _lost_cards(tables, _consents_during(restores, identities, state), now_ms)
             losses += _lost_departures(tables, home.layout.root / home.config.vault.staff, identities, now_ms)
     return losses
+
+
+def _lost_blocks(home: Home) -> Iterator[Loss]:
+    if (file := home.layout.abandoned_blocks).exists():
+        what = (
+            f"the chain has abandoned {' and '.join(read_text(file).splitlines())}. Patients' restrictions and "
+            "withdrawn consents in them no longer hold, and their erasures and log lines are lost"
+        )
+        remedy = (
+            "have your privacy officer find out from the patients and your paper forms what was lost, and repeat it. "
+            f"Then run {_ACCEPT}"
+        )
+        yield Loss(what, remedy, is_urgent=True)
 
 
 def _lost_patients(home: Home, tables: Tables) -> Iterator[Loss]:
@@ -275,6 +290,8 @@ async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) ->
     """Report the losses of a restore to `doctor`."""
     health = Checkup(home.card.name)
     if home.organisation_keys is None or not service_stores(home).main.exists():
+        for loss in _lost_blocks(home):
+            health.fail(loss.what, loss.remedy)
         return health
     try:
         tables = tables_of(home)

@@ -32,7 +32,7 @@ KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
     *("staff.toml", "unclassified.csv", "label-defaults.toml", VAULT_DEFAULTS, AUTO_ERASE),
-    *("medicines.key", "sign_floor", "address-book", "lost-batches"),
+    *("medicines.key", "sign_floor", "address-book", "lost-batches", "abandoned-blocks"),
     OWN_KEYS,
 )
 """The files that a backup copies besides the stores and the custodian service's database. Key shares are left out

@@ -12,11 +12,13 @@ can continue only by abandoning the blocks that its ledger lacks.
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 import trio
 
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.statement import Claim
+from p2pledger.client.time_display import moment
 from p2pledger.consensus.journal import JournalRecord, LockRecord, ViewRecord, VoteRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare, PrePrepare, Signed, ViewChange
 from p2pledger.consensus.replica import Replica
@@ -25,6 +27,7 @@ from p2pledger.engine.diagnosis import ProblemKind
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.messages import ConditionRequest, Inquiry, InquiryAnswer
 from p2pledger.engine.ports import LedgerStore, PutJournal
+from p2pledger.home.files import replace_file
 from p2pledger.home.home import Home
 from p2pledger.network.link import Connected, Frames
 from p2pledger.network.peers import Peer
@@ -42,6 +45,15 @@ from p2pledger.primitives.ids import Height, NodeId, View
 VIEWS_SKIPPED = 2
 """Our key may have left the other validator's view alone (P9), but cannot have gone further without it (P8, P10)."""
 _CATCH_UP = "Start this node, wait until 'p2pledger doctor' shows both nodes at the same height, stop it, and try again"
+_HARMLESS = frozenset(
+    {
+        *(ProblemKind.QUORUM_MISSING, ProblemKind.CHAIN_STANDS, ProblemKind.VOTES_MISSING),
+        *(ProblemKind.MEMBER_AWAY, ProblemKind.MEMBER_SILENT, ProblemKind.MEMBER_CLOCK_OFF),
+        *(ProblemKind.CLOCK_OFF, ProblemKind.CLOCK_SET, ProblemKind.CHAIN_TIME_AHEAD),
+        *(ProblemKind.DISK_FULL, ProblemKind.ARCHIVE_FAILED, ProblemKind.LINES_MISSING),
+    }
+)
+"""The problems that the other validator may have. A node reports some of the others in place of JOURNAL_OLD."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +88,7 @@ def rebuild_from_peer(home: Home) -> Rebuilt:
                 f"this is the only validator, so no other node has the blocks after height {silent.ledger.tip()}. If "
                 "the old disk still exists, put its vote journal back. Otherwise add --abandon-later-blocks: every "
                 "consent, restriction, erasure and log line in those blocks is then lost, and their receipts will "
-                "contradict the chain"
+                "contradict the chain. If another member has joined since the backup, that would fork the chain"
             )
         return silent.rebuild(_ask_peer(home, silent.replica))
 
@@ -86,7 +98,16 @@ def abandon_later_blocks(home: Home) -> Rebuilt:
     with silent_validator(home) as silent:
         if not silent.is_alone:
             raise InvalidInput("the other validator has the later blocks, so leave out --abandon-later-blocks")
+        _note_abandoned(home.layout.abandoned_blocks, silent.ledger)
         return silent.begin_view(silent.replica.view, ())
+
+
+def _note_abandoned(file: Path, ledger: LedgerStore) -> None:
+    """Record the loss for `doctor` and `member losses`, because the chain itself will show no trace of it."""
+    last = ledger.block(ledger.tip())
+    line = f"the blocks after height {ledger.tip()}" + ("" if last is None else f", {moment(last.header.time_ms)}")
+    earlier = file.read_text().splitlines() if file.exists() else []
+    replace_file(file, "".join(f"{one}\n" for one in dict.fromkeys([*earlier, line])).encode())
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,8 +134,11 @@ class SilentValidator:
             raise Unavailable(
                 f"this node is at height {self.ledger.tip()}, and the other validator at {peer.height}. {_CATCH_UP}"
             )
-        if ProblemKind.ASKING in peer.problems:
-            raise Unavailable(f"the other validator has not checked its own journal since it started. {_CATCH_UP}")
+        if doubts := sorted(peer.problems - _HARMLESS):
+            raise Unavailable(
+                f"the other validator cannot vouch for its own journal while it reports {', '.join(doubts)}. Start "
+                "this node, follow what 'p2pledger doctor' says about the other one, stop this node, and try again"
+            )
         verified = (verify_message(one, self.charters).signed.message for one in peer.statements)
         own = [one for one in verified if (one.epoch, one.author) == (self.replica.epoch, self.replica.me)]
         return self.begin_view(peer.view, own)

@@ -1,10 +1,14 @@
 """A chain of one or two validators continues after a restore, and one of two never contradicts what it has signed."""
 
 import shutil
+from dataclasses import replace
 
 import pytest
+import trio
 
 from p2pledger.consensus.messages import same_statement, slot
+from p2pledger.custodian.backup.restore_losses import check_restore
+from p2pledger.engine.diagnosis import ProblemKind
 from p2pledger.home.home import Home
 from p2pledger.node.home.backup import copy_node
 from p2pledger.node.maintenance.vote_journal import silent_validator
@@ -124,6 +128,18 @@ def test_two_restored_validators_cannot_vouch_for_each_other(pair):
             rebuild(network, copy, other_copy)
 
 
+@pytest.mark.parametrize("problem", [ProblemKind.ASKING, ProblemKind.DISK_SLOW, ProblemKind.SIGNER_AWAY, "future_kind"])
+def test_a_peer_is_no_witness_while_another_problem_may_conceal_that_its_journal_is_old(pair, problem):
+    _, other, copy, _ = pair
+    with network_of([other]) as network:
+        catch_up(network, copy)
+        testimony = network.nodes[other.node].testimony_about(copy)
+    with silent_validator(copy) as silent:
+        with pytest.raises(Unavailable, match=problem):
+            silent.rebuild(replace(testimony, problems=frozenset([ProblemKind.QUORUM_MISSING, problem])))
+        silent.rebuild(replace(testimony, problems=frozenset([ProblemKind.QUORUM_MISSING])))
+
+
 def refusal(home, *options, expect=2):
     return said(run("node", "rebuild-journal", "--home", home.layout.root, *options, expect=expect))
 
@@ -156,3 +172,22 @@ def test_the_only_validator_continues_once_its_operator_abandons_the_later_block
         assert "the chain has lost everything after height" in done.output
         network.start(copy)
         assert network.commits(copy, 2)
+
+
+def test_abandoned_blocks_fail_doctor_until_they_are_accepted_as_lost(tmp_path):
+    """The vault service's database need not show a restore: it may have survived on a server."""
+    (copy,) = backups_of(homes_of(tmp_path / "homes", 1), tmp_path)
+    with network_of([]) as network:
+        catch_up(network, copy)
+    copy.layout.office_tables.unlink()
+    home = "--home", copy.layout.root
+
+    def findings():
+        return " ".join(one.reason for one in trio.run(check_restore, copy, None, 0).findings)
+
+    assert findings() == ""
+    run("node", "rebuild-journal", "--abandon-later-blocks", *home)
+    assert "restrictions" in findings()
+    assert "after height" in run("member", "losses", *home, expect=1).output
+    run("member", "losses", "--accept", *home)
+    assert findings() == ""
