@@ -52,6 +52,13 @@ NO_SERVICE = Fault(
     503, "transient", "The vault service, its database or the ledger is unavailable. Try again shortly.", retry_s=10
 )
 """The vault service reports all of these with one code, so only the logs say which it is."""
+LOST_DUPLICATE = Fault(
+    503,
+    "transient",
+    "A restore has lost the id of a chart that is merged with this patient's, and this record may be there already. "
+    "Send it again when your administrator has accounted for the patients in 'p2pledger patient missing'.",
+    retry_s=60,
+)
 _NO_REPLICA = Fault(
     503, "transient", "Too few of the vault's replicas can store this, as vault.copies demands. Try again.", retry_s=10
 )

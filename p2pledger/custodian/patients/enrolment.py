@@ -24,7 +24,7 @@ from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
 from p2pledger.custodian.patients.index import MISSING, Identifier
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.survey import list_systems_once
-from p2pledger.custodian.reads.deciding_state import own_row
+from p2pledger.custodian.reads.deciding_state import own_patient, own_row
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.status import decode_status
@@ -269,10 +269,14 @@ class PatientRegistry:
         if await self.read(lambda patients: patients.hold.is_held()):
             raise EnrolmentHeld
 
-    async def recognise(self, identifier: Identifier) -> None:
-        """Enter a missing patient again when a gateway in vault mode names her. Raises Unavailable too."""
-        if await self.read(lambda patients: patients.is_lost_vault_id(identifier)):
+    async def recognise(self, identifier: Identifier) -> bool:
+        """Enter a missing patient again when a gateway in vault mode names her, and return whether it did.
+
+        Raises Unavailable too.
+        """
+        if is_lost := await self.read(lambda patients: patients.is_lost_vault_id(identifier)):
             await self.change(lambda patients: patients.find_again([identifier]))
+        return is_lost
 
     async def enrol_confirmed(
         self, source: Identifier, entry: PatientEntry | None, pid: bytes | None, clerk: str
@@ -306,10 +310,14 @@ class PatientRegistry:
     # Telling the chain
 
     async def send_enrolments(self, pids: Sequence[bytes]) -> None:
-        """Send these patients' queued enrolments now, for a request that needs them on the chain."""
-        if waiting := await self.waiting(pids):
-            with suppress(StoreError):  # The chain has them then, and sending them again is harmless.
-                await self._try_sending(waiting, [], WAIT_S)
+        """Send these patients' queued enrolments now, for a request that needs them on the chain.
+
+        One that the chain has stays queued while the database accepts no writes, and must not delay every request.
+        """
+        waiting, organisation = await self.waiting(pids), self._custodian.organisation
+        with trio.move_on_after(WAIT_S), suppress(P2PLedgerError):  # The request finds out what the chain has.
+            if unknown := [pid for pid in waiting if await own_patient(self._ledger(), organisation, pid) is None]:
+                await self._try_sending(unknown, [], WAIT_S)
 
     async def require_confirmed_merges(self, pid: bytes) -> None:
         """Send a patient's queued merges and separations. Raises Unavailable unless the chain then has them all."""

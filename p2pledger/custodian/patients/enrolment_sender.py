@@ -57,14 +57,8 @@ class EnrolmentSender:
             return
         async for page in self._pages(TO_CONVERT):
             await self.convert([pid for pid, _ in page])
-        if await trio.to_thread.run_sync(self._is_uncompared):  # The chain may have undone a backup's queued merges.
-            return
         async for page in self._pages(UNSENT):
             await self._send_merges([decode(Duplicate, data, ROW_BYTES_MAX) for _, data in page])
-
-    def _is_uncompared(self) -> bool:
-        with self.tables.reading() as rows:
-            return rows.backup_mark() is not None
 
     async def _pages(self, table: str) -> AsyncIterator[list[tuple[bytes, bytes]]]:
         rows = self.tables.all(table)
@@ -148,7 +142,7 @@ class EnrolmentSender:
             with self.tables.transaction() as rows:
                 rows.delete(table, names)
 
-        await trio.to_thread.run_sync(remove)
+        await trio.to_thread.run_sync(remove, abandon_on_cancel=True)  # No request waits for a locked database.
 
     # Merges
 
@@ -165,7 +159,13 @@ class EnrolmentSender:
         if self.has_enrolment:
             await self._send_merges(await trio.to_thread.run_sync(unsent))
 
+    def _is_uncompared(self) -> bool:
+        with self.tables.reading() as rows:
+            return rows.backup_mark() is not None
+
     async def _send_merges(self, pairs: Sequence[Duplicate]) -> None:
+        if not pairs or await trio.to_thread.run_sync(self._is_uncompared):
+            return  # A pair may have been separated since the backup, which only the comparison finds out.
         pids = [pid for pair in pairs for pid in (pair.first, pair.second)]
         waiting = await trio.to_thread.run_sync(self.tables.get_many, WAITING, pids)
         await self.convert([pid for pid in pids if pid not in waiting])

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
-from typing import TypeAlias, assert_never
+from typing import TypeAlias, TypeVar, assert_never
 
 import trio
 
@@ -208,6 +208,7 @@ from p2pledger.records.wire.wallet_wire import FetchWalletCopy, KeepWalletCopy, 
 from p2pledger.records.wire.wire import Answer, Done, FetchRecords, RecordsReply
 from p2pledger.wallet.keyring import OrganisationWallet
 
+T = TypeVar("T")
 _Listing: TypeAlias = ListAllowed | ListChanged | ListPage | ListVersions | FindCosigners
 
 
@@ -390,8 +391,7 @@ class CustodianDispatcher:
                 person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
                 return await self._chart(NOBODY if person is None else person.pid)
             case FindPerson():
-                await self.patients.recognise((request.system, request.value))
-                found = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
+                found = await self._look_up(self._people.find, request.system, request.value)
                 return PersonReply(None, None) if found is None else PersonReply(found.custodian, found.pid)
             case FindIdentifier():
                 return IdentifierReply(await trio.to_thread.run_sync(self._people.name, request.system, request.pid))
@@ -400,8 +400,7 @@ class CustodianDispatcher:
             case ShowAccess():
                 return await self._readers.access(request)
             case ListIdentifiers():
-                await self.patients.recognise((request.system, request.value))
-                named = await trio.to_thread.run_sync(self._directory.all_identifiers, request.system, request.value)
+                named = await self._look_up(self._directory.all_identifiers, request.system, request.value)
                 return IdentifiersReply(tuple(named))
             case TakeIn() | TakeFilePart() | ReviseRecord() | CorrectRecord() | PatchRecord() | FindNumbered():
                 return await self._handle_write(request)
@@ -424,6 +423,13 @@ class CustodianDispatcher:
             case ProposeConsent() | ProposeUpstreamConsent() | ProposeEnd() | ListProposed():
                 return await self._handle_proposal(request)
         assert_never(request)
+
+    async def _look_up(self, find: Callable[[str, str], T], system: str, value: str) -> T:
+        """Look up an identifier, and repeat that if it turns out to name a patient whom a restore has lost."""
+        found = await trio.to_thread.run_sync(find, system, value)
+        if not found and await self.patients.recognise((system, value)):
+            return await trio.to_thread.run_sync(find, system, value)
+        return found
 
     async def _handle_judge(self, caller: Caller, request: JudgeRequest) -> Answer:
         match request:

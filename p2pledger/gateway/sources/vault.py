@@ -611,11 +611,15 @@ class VaultReader:
     ) -> list[str]:
         """Return the warnings for the merged identities that `_merged` leaves out."""
         warnings = list[str]()
-        for vault, pid in await self._charts(patient):
-            if vault not in listed or not (others := self.sessions.merged(requester, vault.custodian, pid)):
-                continue
+        for vault in listed:
             if vault.is_foreign:  # A warning about a closed chart would reveal that its custodian knows the patient.
-                warnings += [f"{vault.name} {_HAS_DUPLICATE}."] * any(x.custodian is vault.custodian for x in readable)
+                pid = next((one.ticket.pid for one in readable if one.custodian is vault.custodian), None)
+            else:
+                pid = await self.directory.pid_at(vault.custodian.organisation, vault.people, patient)
+            if pid is None or not (others := self.sessions.merged(requester, vault.custodian, pid)):
+                continue
+            if vault.is_foreign:
+                warnings.append(f"{vault.name} {_HAS_DUPLICATE}.")
                 continue
             unnamed = {*others} - {other for _, _, other in await self._merged(requester, patient)}
             if any([(await listing_of(requester, vault.custodian, one, b"")).parts for one in sorted(unnamed)]):

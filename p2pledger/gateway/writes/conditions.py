@@ -21,7 +21,7 @@ from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.number_holders import holders_in_table, holders_with, only_holder
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
-from p2pledger.gateway.errors import DENIED, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.errors import DENIED, LOST_DUPLICATE, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.people import cached_directory
 from p2pledger.gateway.people.enrolment import is_fhir_id
 from p2pledger.gateway.r4 import Interface
@@ -30,6 +30,7 @@ from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.search.references import addresses_in, name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
+from p2pledger.gateway.sources.source import MERGED_UNNAMED
 from p2pledger.gateway.upstream.charts import ChartRecord
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED
 from p2pledger.gateway.upstream.notices import failures_among
@@ -347,7 +348,7 @@ class Conditions:
         if len(page.records) > 1:
             raise RequestError(AMBIGUOUS)
         if failures_among(page.warnings):  # The match, or a second one, may be among the missing records.
-            raise RequestError(NO_UPSTREAM)
+            raise RequestError(LOST_DUPLICATE if MERGED_UNNAMED in page.warnings else NO_UPSTREAM)
         return next(iter(page.items), None)
 
     async def _matches_for_source(

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.errors import NO_SERVICE, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.errors import LOST_DUPLICATE, NO_SERVICE, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
@@ -56,7 +56,7 @@ class UnfilteredRecords:
             if directory.unrecorded.lacks_charts(patient):  # A condition could miss its match.
                 raise RequestError(NO_SERVICE, "a duplicate of this patient cannot be enrolled just now")
             if directory.unrecorded.has_lost_chart(patient):
-                raise RequestError(NO_SERVICE, "a restore has lost a duplicate of this patient; see 'patient missing'")
+                raise RequestError(LOST_DUPLICATE)
             self._charts[patient] = (patient, *merged)
         return self._charts[patient]
 

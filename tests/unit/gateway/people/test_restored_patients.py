@@ -191,13 +191,19 @@ async def test_a_merged_chart_warns_until_its_lost_half_is_found_again(city):
     assert await city.chart("old") == (["pulse-old"], True), "before the comparison"
     assert city.compare() == {twin: (False, False)}
     assert [await city.chart(one) for one in ("old", "ann")] == [(["pulse-old"], True), (["pulse-ann"], False)]
-    assert (await hospital.send("POST", "Observation", result, **condition)).status_code >= 500
+    with (city.place.folder / "staff.csv").open("a") as staff:
+        staff.write("feed,clerk,,\n")
+    feed = city.place.token("feed", "system/*.cu")
+    for writer in ({}, feed):
+        refused = await hospital.send("POST", "Observation", result, **condition, **writer)
+        assert refused.status_code == 503 and "p2pledger patient missing" in refused.text
 
     await hospital.directory("dismiss", "--all", "--clerk", "clerk", expect=1)
     (row,) = json.loads((await hospital.directory("missing", expect=1)).stdout)
     assert (row["pid"], row["merged with"]) == (twin.hex(), [f"{MRN}|old"])
     await hospital.registry.enrol([(MRN, "twin")])
     assert await city.chart("old") == (["pulse-old", "pulse-twin"], False)
+    assert (await hospital.send("POST", "Observation", result, **condition, **feed)).status_code == 201
 
 
 @pytest.mark.parametrize("merged_by", ["message", "link", "queue"])
@@ -217,6 +223,10 @@ async def test_a_restore_does_not_join_two_people_who_were_separated_after_the_b
     await hospital.directory("separate", "Patient/old", "Patient/ann")
     city.restore()
     await registry.sender.send_all()
+    await registry.sender.send_merges_of(pids)  # As any request about either of them does.
+    if merged_by == "message":
+        await city.merge_by_message("old", "ann")  # Replayed before anybody can know of the separation.
+    assert hospital.status("old").merged == ()
     city.compare()
     await registry.sender.send_all()
     with pytest.raises(InvalidInput, match="separated"):
@@ -329,3 +339,16 @@ async def test_audit_events_and_the_accounting_name_the_period_that_a_restore_ha
     (period,) = warnings(await city.place.get("AuditEvent?patient=old", "audit"))
     assert "may lack records that were shown between" in period
     assert period in (await city.place.get("Patient/old/$accounting", "audit")).text
+
+
+async def test_a_feed_files_a_result_without_a_condition_while_half_of_the_chart_is_lost(city):
+    city.back_up()
+    await city.merge_by_message("old", "twin")
+    city.restore()
+    city.compare()
+    with (city.place.folder / "staff.csv").open("a") as staff:
+        staff.write("feed,clerk,,\n")
+    result = {"resourceType": "Observation", "status": "final", "code": {"text": "pulse"}}
+    result["subject"] = {"reference": "Patient/old", "identifier": {"system": MRN, "value": "twin"}}
+    answer = await city.hospital.send("POST", "Observation", result, **city.place.token("feed", "system/*.cu"))
+    assert answer.status_code == 201, answer.text

@@ -1,15 +1,17 @@
 """A vault serves a patient from the moment of her admission, although the chain hears of her only later."""
 
 import math
+import threading
 
 import pytest
+import trio
 
 from p2pledger.custodian.patients import enrolment
 from p2pledger.custodian.patients.admissions import Admissions
 from p2pledger.custodian.patients.details import PatientRecord
 from p2pledger.custodian.patients.enrolment_rows import WAITING
 from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
-from p2pledger.primitives.errors import Unavailable
+from p2pledger.primitives.errors import StoreError, Unavailable
 from tests.support.health.world import PID
 from tests.unit.gateway.disclosure.test_vault_break_glass import BTG
 from tests.unit.gateway.vaults import SYSTEM, finding, vault_place
@@ -88,6 +90,29 @@ async def test_the_glass_breaks_right_after_the_admission(place):
     await admit(place, "7")
     answer = await place.ask("GET", "Observation?patient=7", **BTG)
     assert (answer.status_code, answer.json().get("total")) == (200, 0), answer.text
+
+
+async def test_the_glass_breaks_while_the_database_hangs_after_the_admission(place, monkeypatch):
+    place.claims = {"amr": ["otp"], "auth_time": place.hospital.ward.chain.now_ms // 1000}
+    assert (await place.ask("GET", "Observation?patient=ann", **BTG)).status_code == 200
+    registry, pid = place.hospital.dispatcher.patients, await admit(place, "7")
+    is_stuck, is_free = threading.Event(), threading.Event()
+
+    def hang():
+        is_stuck.set()
+        is_free.wait(60)
+        raise StoreError("the database is locked")
+
+    monkeypatch.setattr(registry.sender.tables, "transaction", hang)
+    try:
+        async with trio.open_nursery() as nursery:  # The first request gives up once the chain has the enrolment.
+            nursery.start_soon(registry.send_enrolments, [pid])
+            await trio.to_thread.run_sync(is_stuck.wait)
+            nursery.cancel_scope.cancel()
+        monkeypatch.setattr(EnrolmentSender, "enrol", lambda *_: pytest.fail("the enrolment was sent again"))
+        assert (await place.ask("GET", "Observation?patient=7", **BTG)).status_code == 200
+    finally:
+        is_free.set()
 
 
 async def test_a_repeated_result_is_found_under_a_merge_that_the_chain_lacks(place, monkeypatch):
