@@ -20,9 +20,10 @@ _SIDE = ("pid", "numbers", "name", "born")
 @click.command("review")
 @with_desk
 def review(options: DeskOptions) -> None:
-    """List the pairs of records that may be one person. They stay apart until you decide.
+    """List the pairs of records that may be one person, and the merged ones that may be two.
 
-    If they are one person, run 'patient merge'. Otherwise run 'patient distinct'.
+    They stay as they are until you decide. If they are one person, run 'patient merge'. Otherwise run 'patient
+    distinct', which also undoes a doubtful merge.
     """
     from p2pledger.custodian.patients.review_desk import ReviewDesk
     from p2pledger.custodian.patients.survey import survey

@@ -57,7 +57,10 @@ def read_patient(message: Message, segment: str, systems: Mapping[str, str], tod
         name for name, number in _DETAILS.items() if any(one.sent == '""' for one in message.field(segment, number)[:1])
     )
     person = _demographics(message, segment, today)
-    return PatientRecord(tuple(usable), person, numbered, withdrawn, withdrawn_details=frozenset(nulls))
+    national = frozenset(one.removesuffix("/") for one in systems.values() if one not in numbered)
+    return PatientRecord(
+        tuple(usable), person, numbered, withdrawn, withdrawn_details=frozenset(nulls), national_systems=national
+    )
 
 
 def unknown_record_numbers(message: Message, segment: str, systems: Mapping[str, str]) -> set[str]:

@@ -36,6 +36,7 @@ _REFUSED_BY_CHAIN = (
     "the ledger refuses this change, for example because one patient has claimed both records and only she can "
     "separate them; see 'p2pledger patient show'"
 )
+_MERGED_IN_DOUBT = "the records are merged, but may be two people; the desk decides in 'p2pledger patient review'"
 
 log = structlog.get_logger()
 
@@ -65,19 +66,25 @@ class Receiver:
                 raise MessageRefused(Condition.DATA_TYPE_ERROR, text)
             message = await trio.to_thread.run_sync(decode_message, frame.data, self.settings.charset)
             changes = await trio.to_thread.run_sync(changes_of, message, self.settings, today)
-            await self._apply(message, changes)
+            is_in_doubt = await self._apply(message, changes)
         except MessageRefused as refusal:
             entry = self._log(message, int(refusal.condition), str(refusal))
             if not isinstance(refusal.__cause__, StoreUnreachable):  # A second wait would only delay the answer.
                 await self._list(entry)
             return acknowledgement(message, refusal, self.now_s())
-        if remark := next((one.death.remark for one in changes if isinstance(one, Update) and one.death.remark), ""):
+        remarks = (one.death.remark for one in changes if isinstance(one, Update))
+        if remark := _MERGED_IN_DOUBT if is_in_doubt else next(filter(None, remarks), ""):
             await self._list(self._log(message, 0, remark))
         return acknowledgement(message, None, self.now_s(), remark)
 
-    async def _apply(self, message: Message, changes: Sequence[Change]) -> None:
+    async def _apply(self, message: Message, changes: Sequence[Change]) -> bool:
+        """Apply a message, and return whether it has merged two records in doubt. Raises MessageRefused."""
         try:
-            is_refused = bool(changes) and not await self._store(message, changes)
+            pids = await self._store(message, changes) if changes else ()
+            has_merged = any(isinstance(one, Merge) for one in changes)
+            return has_merged and await self.patients.has_doubtful_merge(pids)
+        except MessageRefused:
+            raise
         except EnrolmentHeld as error:  # Asking for a retry would hold up the messages about known patients too.
             raise MessageRefused(Condition.UNKNOWN_KEY_IDENTIFIER, str(error)) from error
         except TooManyMerged as error:
@@ -88,19 +95,18 @@ class Receiver:
             log.error("adt_message_not_stored", reason=str(error))
             text = "the message could not be stored; send it again later"
             raise MessageRefused(Condition.APPLICATION_INTERNAL_ERROR, text) from error
-        if is_refused:
-            raise MessageRefused(Condition.OTHER_HL7_ERROR, _REFUSED_BY_CHAIN)
 
-    async def _store(self, message: Message, changes: Sequence[Change]) -> bool:
-        """Apply a message unless it was applied before. Return False if the chain refuses it."""
+    async def _store(self, message: Message, changes: Sequence[Change]) -> Sequence[bytes]:
+        """Apply a message unless it was applied before, and return its pids. The chain may refuse it."""
         receipt = self._receipt(message, changes)
         is_regrouping = any(isinstance(one, Merge | Separate) for one in changes)
         # Without the lock, another listener would accept a repetition while the chain is refusing the original.
         async with self.tables.locks.hold(APPLIED, receipt.name) if is_regrouping else nullcontext():
             pids = await self.patients.apply(partial(_apply_once, message, changes, receipt))
-            if is_refused := is_regrouping and await self.patients.is_refused_by_chain(pids):
+            if is_regrouping and await self.patients.is_refused_by_chain(pids):
                 await self.patients.change(lambda patients: patients.rows.delete(APPLIED, [receipt.name]))
-        return not is_refused
+                raise MessageRefused(Condition.OTHER_HL7_ERROR, _REFUSED_BY_CHAIN)
+        return pids
 
     def _receipt(self, message: Message, changes: Sequence[Change]) -> _Receipt:
         if not all(isinstance(one, Update) and one.death.is_deceased is None for one in changes):
@@ -110,12 +116,14 @@ class Receiver:
         return _Receipt(name, self.tables.now_ms() + UPDATES_KEPT_MS)
 
     def _log(self, message: Message, condition: int, reason: str) -> RefusedMessage:
-        """Log a refusal, or with the condition 0 an ignored field, and return its entry for `adt refused`."""
+        """Log a refusal, or with the condition 0 a remark, and return its entry for `adt refused`."""
         sender, control_id, event = (
             message.checked_header(number).encode("ascii", "replace").decode() for number in (3, 10, 9)
         )
         if condition:
             log.warning("adt_message_refused", control_id=control_id, code=condition, reason=reason)
+        elif reason == _MERGED_IN_DOUBT:
+            log.warning("adt_merge_in_doubt", control_id=control_id)
         else:
             log.warning("adt_field_ignored", control_id=control_id, reason=reason)
         return RefusedMessage(int(self.now_s() * 1000), sender, control_id, event, condition, reason)

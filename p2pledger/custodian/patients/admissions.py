@@ -4,12 +4,14 @@ A record number says who a patient is. Any other identifier can be shared, misty
 two records: they stay apart, and go to the desk's review list.
 """
 
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from p2pledger.custodian.patients.details import PatientRecord, is_placeholder
 from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld
 from p2pledger.custodian.patients.enrolment_rows import ELSEWHERE, EnrolmentRows
 from p2pledger.custodian.patients.index import Identifier
+from p2pledger.custodian.patients.merge_doubts import Particulars, are_two_people, is_doubtful
 from p2pledger.custodian.patients.retractions import RetractionRows
 from p2pledger.custodian.patients.reviews import Review
 from p2pledger.primitives.errors import InvalidInput
@@ -19,6 +21,10 @@ _AMBIGUOUS = "this identifier does not tell one patient from another; name the p
 _SOMEBODY_ELSE = (
     "the patient with this number has another name and date of birth. Check the number, or send the corrected name in "
     "an A08 first"
+)
+_TWO_PEOPLE = (
+    "these two records differ in name, date of birth and national number. Check both record numbers. If they are one "
+    "person, correct the wrong record with an A08 first, or have the desk run 'p2pledger patient merge'"
 )
 _KEPT_APART = (
     "these two records were separated after the backup from which this hospital was restored. If they are one person, "
@@ -64,12 +70,28 @@ class Admissions:
 
     def merge(self, survivor: PatientRecord, duplicate: PatientRecord) -> list[bytes]:
         """Merge two records, and return their pids. If both have the same number, only other identifiers change."""
+        patients, systems = self.patients, survivor.national_systems
+        # The message overwrites the survivor's details, which are somebody else's if her number is the mistyped one.
+        holders = filter(None, map(patients.own, survivor.identifiers))
+        on_file = {one: [patients.merge_doubts.particulars(one, systems)] for one in holders}
+        sent = Particulars(survivor.person, [x for x in survivor.identifiers if x[0].removesuffix("/") in systems])
         pid, others = self._identities(replace(survivor, is_correction=True), duplicate)
         for other in others:
-            if self.patients.merges.is_kept_apart(pid, other):
+            if patients.merges.is_kept_apart(pid, other):
                 raise InvalidInput(_KEPT_APART)
-            self.patients.decide(pid, other, is_merged=True)
+            if other not in (pid, *patients.merges.group(pid)):
+                self._weigh(pid, other, [sent, *on_file.get(pid, ())], systems)
+            patients.decide(pid, other, is_merged=True)
         return [pid, *others]
+
+    def _weigh(self, pid: bytes, other: bytes, survivor: Sequence[Particulars], systems: Collection[str]) -> None:
+        """Refuse to merge two people, and list a doubtful merge for the desk."""
+        doubts = self.patients.merge_doubts
+        duplicates = doubts.of_group(other, systems)
+        if are_two_people(survivor, duplicates):
+            raise InvalidInput(_TWO_PEOPLE)
+        if is_doubtful(survivor, duplicates):
+            doubts.note(pid, other)
 
     def separate(self, survivor: PatientRecord, duplicate: PatientRecord) -> list[bytes]:
         """Undo a merge, and return the pids. If the two would remain one person, nothing may be committed."""

@@ -94,6 +94,8 @@ class PatientRecord:
     """Whether these identifiers replace the earlier ones of their systems."""
     withdrawn_details: frozenset[str] = frozenset()
     """The fields of `Demographics` whose earlier values a correction takes back."""
+    national_systems: frozenset[str] = frozenset()
+    """The other systems in `adt.systems`, without a trailing slash. A person has the same number in all her records."""
 
     @property
     def numbers(self) -> list[Identifier]:

@@ -97,9 +97,23 @@ class PatientRegistry:
             )
         )
 
+    async def has_doubtful_merge(self, pids: Sequence[bytes]) -> bool:
+        """Return whether two of these identities are merged in doubt."""
+
+        def look(patients: EnrolmentRows) -> bool:
+            pairs = ((pid, other) for pid in pids for other in patients.merges.neighbours(pid) if other in pids)
+            return any(patients.merge_doubts.has(*pair) for pair in pairs)
+
+        return await self.read(look)
+
     async def decide(self, pid: bytes, other: bytes, *, is_merged: bool) -> None:
-        """Merge or separate two identities. Raises InvalidInput if that would merge too many."""
-        await self.change(lambda patients: patients.decide(pid, other, is_merged=is_merged))
+        """Merge or separate two identities on a clerk's word. Raises InvalidInput if that would merge too many."""
+
+        def decide(patients: EnrolmentRows) -> None:
+            patients.decide(pid, other, is_merged=is_merged)
+            patients.merge_doubts.settle(pid, other)
+
+        await self.change(decide)
         await self._try_sending(await self.waiting([pid, other]), [pid], self._wait_s)
 
     # By Patient resource

@@ -16,6 +16,7 @@ from p2pledger.custodian.patients.deaths import DeathRows
 from p2pledger.custodian.patients.details import Demographics, DetailRows, differing_systems, is_placeholder
 from p2pledger.custodian.patients.enrolment_hold import CONFIRMED, HELD, HoldRows
 from p2pledger.custodian.patients.index import Identifier, IndexRows, Person
+from p2pledger.custodian.patients.merge_doubts import MergeDoubts, is_doubtful
 from p2pledger.custodian.patients.merges import Duplicate, MergeRows, TooManyMerged
 from p2pledger.custodian.patients.reviews import Review, ReviewRows
 from p2pledger.custodian.patients.twins import TwinRows
@@ -99,6 +100,10 @@ class EnrolmentRows:
     def deaths(self) -> DeathRows:
         return DeathRows(self.rows, self.custodian)
 
+    @property
+    def merge_doubts(self) -> MergeDoubts:
+        return MergeDoubts(self)
+
     @cached_property
     def twins(self) -> TwinRows:
         return TwinRows(self)
@@ -117,6 +122,7 @@ class EnrolmentRows:
             self.reviews.close(pid, other)
         elif was_merged:
             self.reviews.tell_apart(pid, other, "a separation")
+            self.merge_doubts.settle(pid, other)
             self._follow_separation(pid, other)
 
     def undo_refused(self, pair: Duplicate) -> None:
@@ -177,8 +183,19 @@ class EnrolmentRows:
         new = {entry.id for entry in allowed if self._bind(system, entry)}
         # A link by identifier is followed last, when it is known how many of these records have that identifier.
         ordered = sorted(entries, key=lambda one: bool(detailed_entry(one).linked))
+        linking = (one for one in entries if one.replaces or one.replaced_by or detailed_entry(one).linked)
+        before = {pid: self.merges.neighbours(pid) for one in linking if (pid := self.own((system, one.id)))}
         problems = {entry: self._follow(system, entry) for entry in ordered}
+        for pid, earlier in before.items():
+            self._check_new_links(pid, earlier)
         return [self.describe(system, entry, problems[entry], is_new=entry.id in new) for entry in entries]
+
+    def _check_new_links(self, pid: bytes, earlier: Sequence[bytes]) -> None:
+        """List a patient's new merges for the desk if they are doubtful. A link cannot be refused, as a message can."""
+        doubts = self.merge_doubts
+        for other in self.merges.neighbours(pid):
+            if other not in earlier and is_doubtful([doubts.particulars(pid)], [doubts.particulars(other)]):
+                doubts.note(pid, other)
 
     def _read_ahead(self, system: str, entries: Sequence[PatientEntry]) -> None:
         """Fetch the rows that enrolling a new patient reads. One by one, each would be a round trip to a server."""

@@ -1,8 +1,9 @@
 """Admissions, merges, separations, imports, claims and objections in any order, through ADT, FHIR and commands.
 
 The model knows who each record really is. The hospital makes the usual mistakes: placeholders, mistyped national
-numbers, and merges of two people, which it then undoes. After every step, two people share no identity, a patient who
-has objected is shown under none of the records that the hospital has merged with hers, and everybody else is shown.
+numbers, a record number on a second Patient, and merges of two people, which are refused or undone. After every step,
+two people share no identity, a patient who has objected is shown under none of the records that the hospital has merged
+with hers, and everybody else is shown.
 """
 
 import json
@@ -40,12 +41,15 @@ class Model:
     """Pairs of a record and another whose objections must hold for it."""
     objectors: set[str] = field(default_factory=set)
     with_wallet: set[str] = field(default_factory=set)
+    admitted: set[str] = field(default_factory=set)
 
-    async def announce(self, event, *segments):
+    async def announce(self, event, *segments, may_fail=False):
         settings, place = AdtSection(systems={"CITY": MRN, "NATION^NI": NATIONAL}), self.hospital.place
         receiver = Receiver(settings, self.hospital.registry, place.tables)
         text = message(event, *segments, msh10=str(len(self.steps) + 1))
-        assert b"MSA|AA" in await receiver.answer(Frame(text.encode())), self.steps
+        is_accepted = b"MSA|AA" in await receiver.answer(Frame(text.encode()))
+        assert is_accepted or may_fail, self.steps
+        return is_accepted
 
     def numbers(self, name):
         both = [f"{name}^^^CITY^MR", f"{self.national[name]}^^^NATION^NI"]
@@ -80,6 +84,7 @@ class Model:
         for way in ways:
             if way == "ADT":
                 await self.announce("A01", self.segment(name))
+                self.admitted.add(name)
             else:
                 self.publish(name)
                 await self.hospital.pulses(name)
@@ -89,6 +94,27 @@ class Model:
         if (name := self.pick(self.national.keys() - self.on_server.keys() - self.retired)) is not None:
             self.publish(name)
         return name
+
+    async def list_a_number_again(self):
+        """Put a record's number on a further Patient, of hers or of somebody else, and then delete that Patient."""
+        if (name := self.pick(self.admitted - self.retired - self.with_wallet)) is None:
+            return None
+        behind, copy, who = self.hospital.place.behind, f"copy{len(self.steps)}", self.pick(PEOPLE)
+        if name not in self.on_server and who[0] == name[0]:
+            return None  # That would be her own first Patient.
+        family, given = PEOPLE[who].split("^")
+        details = {"name": [{"family": family, "given": [given]}], "birthDate": f"19{ord(who[0]) - 30}-01-01"}
+        behind.put(peer_activity(copy))
+        if self.random.random() < 0.5:
+            behind.put({"resourceType": "Patient", "id": copy, **details})
+            await self.hospital.pulses(copy)
+        behind.put(person(name) | {"id": copy, **details})
+        is_shown = (await self.hospital.pulses(copy)).status_code == 200
+        assert self.hospital.pid(copy) != self.pid(name), self.steps
+        if self.is_closed(name) and (who[0] == name[0] or name not in self.on_server):
+            assert not is_shown, f"{copy} of {name} after {self.steps}"
+        del behind.records["Patient", copy]
+        return name, who
 
     async def object(self):
         own_keys = {one[0] for one in self.with_wallet}  # The desk then takes no form of hers.
@@ -139,7 +165,13 @@ class Model:
     async def merge_two_people_and_undo_it(self):
         if (pair := self.pair(is_one_person=False)) is None:
             return None
-        await self.announce("A24", *map(self.segment, pair))
+        first, second = (self.national[one] for one in pair)
+        has_other_number = first != second and "999999999" not in (first, second)
+        if not await self.announce("A24", *map(self.segment, pair), may_fail=True):
+            assert any(self.national[one] != "999999999" for one in pair), self.steps
+            return *pair, "refused"
+        holders = [PeopleTable(self.hospital.place.tables).find(NATIONAL, one) for one in (first, second)]
+        assert not has_other_number or [one and one.pid for one in holders] != [*map(self.pid, pair)], self.steps
         if self.random.random() < 0.5:
             await self.announce("A37", *map(self.segment, pair))
         else:
@@ -204,7 +236,7 @@ async def run(hospital, seed, steps):
     model = Model(hospital, Random(seed))
     choices = [model.arrive] * 4 + [model.merge] * 4 + [model.object, model.reach_the_server] * 2
     choices += [model.lose_the_link] * 2 + [model.merge_two_people_and_undo_it, model.import_a_wallet, model.claim]
-    for step in model.random.choices(choices, k=steps):
+    for step in [*model.random.choices(choices, k=steps), *[model.list_a_number_again] * 4]:
         if (done := await step()) is not None:
             model.steps.append(f"{step.__name__} {done}")
             await model.check()
