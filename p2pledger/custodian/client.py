@@ -8,6 +8,7 @@ import trio
 
 from p2pledger.client.drafts import Draft
 from p2pledger.client.patients import with_details
+from p2pledger.custodian.patients.patient_ids import patient_id
 from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Consent, decode_consent
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
@@ -462,8 +463,9 @@ class CustodianClient:
         return None if reply.custodian is None or reply.pid is None else (reply.custodian, reply.pid)
 
     async def identifier(self, system: str, pid: bytes) -> str | None:
-        """Return a patient's identifier in the given system, or None."""
-        return (await self.links.ask(self.address, FindIdentifier(system, Bytes16(pid)), IdentifierReply)).value
+        """Return a patient's id at a gateway whose ids are the given system, or None."""
+        value = (await self.links.ask(self.address, FindIdentifier(system, Bytes16(pid)), IdentifierReply)).value
+        return None if value is None else patient_id(value)
 
     async def reader(self, account: AccountKey) -> ReaderReply:
         """Describe the reader with this key, at any organisation. Raises Rejected(E_UNKNOWN_ACTOR)."""
@@ -484,7 +486,7 @@ class CustodianClient:
         """Return the FHIR ids of each patient who has an identifier. Release 0.4.0 finds nobody if several have it."""
         if (reply := await self._ask_if_supported(ListHolders(system, value, id_system), HoldersReply)) is not None:
             return reply
-        ids = tuple(name for one, name in await self.identifiers(system, value) if one == id_system)
+        ids = tuple(patient_id(name) for one, name in await self.identifiers(system, value) if one == id_system)
         return HoldersReply((ids,) if ids else ())
 
     async def take_in(

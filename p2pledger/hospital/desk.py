@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from p2pledger.custodian.patients.patient_ids import table_value
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.sdk.connector import Connector
 
@@ -94,13 +95,13 @@ class Desk:
             return system, value
         if not text.startswith("Patient/"):
             raise InvalidInput(f"identifier {text!r} must be Patient/ID or SYSTEM|VALUE")
-        return self._setup(text).people, text.removeprefix("Patient/")
+        return self._setup(text).people, table_value(text.removeprefix("Patient/"))
 
     def _upstream_patient(self, patient: str) -> NamedPatient:
         """Find a patient by FHIR id, enrolling them if the gateway has not seen them yet."""
         setup = self._setup(f"Patient/{patient}")
         found = self._read_upstream(setup, patient)
-        pid = self.run(lambda desk: desk.find((setup.people, patient)))
+        pid = self.run(lambda desk: desk.find((setup.people, table_value(patient))))
         if pid is None and found is not None:
             self.run(lambda desk: desk.registry.require_no_hold())
         if pid is None:

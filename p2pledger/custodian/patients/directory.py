@@ -15,6 +15,7 @@ from p2pledger.custodian.patients.claim_letter import addressee_of
 from p2pledger.custodian.patients.details import Demographics
 from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
 from p2pledger.custodian.patients.index import Identifier
+from p2pledger.custodian.patients.patient_ids import patient_id
 from p2pledger.custodian.patients.patient_resource import patient_resource
 from p2pledger.custodian.patients.survey import list_systems_once
 from p2pledger.custodian.service.database import Tables
@@ -140,7 +141,7 @@ class PatientDirectory:
         with self._patients() as patients:
             groups = [(one.pid, *patients.merges.group(one.pid)) for one in found]
             named = ([name for pid in group for name in patients.index.identifiers(pid)] for group in groups)
-            ids = tuple(tuple(name for one, name in names if one.removesuffix("/") == wanted) for names in named)
+            ids = tuple(tuple(patient_id(x) for one, x in names if one.removesuffix("/") == wanted) for names in named)
             unnamed = patients.unnamed_numbers(id_system, groups[0]) if ids == ((),) else ()
             return HoldersReply(ids, tuple(one for one in unnamed if one[1] != value))
 

@@ -13,7 +13,7 @@ from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import document_reply, emergency_summary_reply
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
 from p2pledger.gateway.operations.reads import Reads
-from p2pledger.gateway.requests import unsupported, valid_id
+from p2pledger.gateway.requests import unsupported
 from p2pledger.service.http.errors import Fault, RequestError
 
 _NO_SOURCE = Fault(400, "invalid", "Name one sourceIdentifier=SYSTEM|VALUE.")
@@ -38,7 +38,8 @@ class PatientOperations:
 
     async def _summary(self, authenticate: Authenticate, request: Request) -> HttpReply:
         """Return an International Patient Summary. Breaking the glass opens the patient's own summary, if any."""
-        query, patient = await authenticate(request, "Patient", "r"), valid_id(request.path_params["id"])
+        query = await authenticate(request, "Patient", "r")
+        patient = self.reads.valid_id("Patient", request.path_params["id"])
         if not _asks_for_ips(request) and query.named_purpose == "BTG" and not query.caller.is_patient:
             deposited = await self.emergency.open(query, patient)
             if deposited is not None:

@@ -153,12 +153,14 @@ class FhirApi:
     async def read(self, request: Request) -> HttpReply:
         if request.path_params["id"] == "_history":
             raise RequestError(NO_TYPE_HISTORY)
-        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
+        kind = request.path_params["type"]
+        identifier = self.reads.valid_id(kind, request.path_params["id"])
         require(self.reads.interface, kind, "read")
         return await self._read_resource(request, kind, identifier)
 
     async def vread(self, request: Request) -> HttpReply:
-        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
+        kind = request.path_params["type"]
+        identifier = self.reads.valid_id(kind, request.path_params["id"])
         version = valid_id(request.path_params["version"])
         require(self.reads.interface, kind, "vread")
         return await self._read_resource(request, kind, identifier, "_history", version)
@@ -175,7 +177,8 @@ class FhirApi:
         return resource_reply(request, self.reads.urls, await self.reads.read(query, *path), elements)
 
     async def history(self, request: Request) -> HttpReply:
-        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
+        kind = request.path_params["type"]
+        identifier = self.reads.valid_id(kind, request.path_params["id"])
         require(self.reads.interface, kind, "history-instance")
         pages = await self.reads.pages(await self._authenticate(request, kind, "r"))
         if CURSOR in request.query_params:

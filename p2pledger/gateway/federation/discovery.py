@@ -13,6 +13,7 @@ from math import inf
 
 import trio
 
+from p2pledger.custodian.patients.patient_ids import table_value
 from p2pledger.custodian.patients.shared_numbers import have_one_in_common, spellings
 from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.errors import NOT_FOUND
@@ -110,7 +111,7 @@ class Demographics:
         except Rejected as error:
             if error.code is not Code.E_FORMAT:
                 raise
-        known = on_server or await self.directory.identifiers(f"{self.directory.people}|{patient}")
+        known = on_server or await self.directory.identifiers(f"{self.directory.people}|{table_value(patient)}")
         return SharedIdentity(tuple(one for one in known if one[0] in systems)[:IDENTIFIERS_MAX])
 
     async def _pid(self, patient: str) -> bytes:

@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from p2pledger.custodian.patients.patient_ids import patient_id
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant
@@ -18,7 +19,7 @@ from p2pledger.gateway.operations.search import SearchPages
 from p2pledger.gateway.operations.summary import ReleasedSummary, SummaryRecords
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.requests import NOBODY
+from p2pledger.gateway.requests import NOBODY, valid_id
 from p2pledger.gateway.search.page_orders import PageOrders
 from p2pledger.gateway.search.paging import COUNTED_MAX, WHOLE, Parameters
 from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid, ledger_basis
@@ -27,6 +28,7 @@ from p2pledger.gateway.sources.provenance import custodian_reference
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.stored import ETAG, RecordWriter, Stored
+from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX
 from p2pledger.service.http.errors import RequestError
 
 
@@ -48,6 +50,11 @@ class Reads:
     async def offered(self) -> Interface:
         """Return the part of the interface that works at the moment."""
         return self.interface if self.writes is None else await self.writes.offered(self.interface)
+
+    def valid_id(self, resource_type: str, given: str) -> str:
+        """Validate an id from a URL. In a vault, a patient's id is her record number, whatever characters it has."""
+        is_number = resource_type == "Patient" and self.writes is not None and upstream_source(self.records) is None
+        return given if is_number and len(given) <= IDENTIFIER_MAX and given.isprintable() else valid_id(given)
 
     async def read(self, query: RecordQuery, *path: str) -> Released:
         """Read a record, or one version of it."""
@@ -98,7 +105,7 @@ class Reads:
     async def identifiers(self, query: RecordQuery, source: str, systems: Collection[str]) -> Released:
         """List a patient's other identifiers in these systems, or in all. A hidden patient appears unknown."""
         known, ours = await self.directory.identifiers(source), self.directory.people
-        patient = next((value for system, value in known if system == ours), NOBODY)
+        patient = next((patient_id(value) for system, value in known if system == ours), NOBODY)
         try:
             page = await self.records.search(query, ("Patient",), patient, (), WHOLE)
         except RequestError as failure:

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.patients.patient_ids import table_value
 from p2pledger.custodian.reads.deciding_state import NOBODY
 from p2pledger.gateway.errors import DENIED, NO_SERVICE
 from p2pledger.gateway.labels.handles import CompartmentHandles
@@ -169,7 +170,7 @@ class MemberDirectory:
         now_ms = self.ledger.time.now_ms()
 
         async def ask() -> tuple[int, tuple[bytes | None]]:
-            found = await self.custodian.person(system, patient)
+            found = await self.custodian.person(system, table_value(patient))
             if found is None or found[0] != organisation:
                 return now_ms, (None,)  # This is not cached, because the patient may be enrolled at any moment.
             return now_ms + _CACHED_MS, (found[1],)
@@ -215,9 +216,9 @@ class MemberDirectory:
     async def chart_of(self, patient: str, purpose: str = "") -> tuple[bytes | None, Chart]:
         """Return `pid_for` and `chart` in one request, unless the patient has to be enrolled first."""
         try:
-            pid, chart = await self._charts.find(DescribePatientOf(self.people, patient))
+            pid, chart = await self._charts.find(DescribePatientOf(self.people, table_value(patient)))
         except (Unavailable, PeerFault):  # A search has cached the chart's names under its pid.
-            if (pid := self._cached_pid(patient)) is None:
+            if (pid := self._cached_pid(table_value(patient))) is None:
                 raise
             return pid, await self.chart(pid)
         if pid is None and self.enrolment is not None and is_fhir_id(patient):
@@ -225,7 +226,7 @@ class MemberDirectory:
                 await self.enrolment.enrol_at_first_sight(patient)
             elif found := await self.enrolment.enrol_in_emergency(patient):
                 return await self._charts.find(DescribePatient(found))
-            return await self._charts.find(DescribePatientOf(self.people, patient))
+            return await self._charts.find(DescribePatientOf(self.people, table_value(patient)))
         return pid, chart
 
     def _cached_pid(self, patient: str) -> bytes | None:

@@ -19,6 +19,7 @@ from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.patients.directory import TypedNumber
 from p2pledger.custodian.patients.index import PeopleTable
 from p2pledger.custodian.patients.name_search import search_words
+from p2pledger.custodian.patients.patient_ids import patient_id
 from p2pledger.custodian.reads.coverage import CoverageQuery
 from p2pledger.custodian.reads.deciding_state import own_row
 from p2pledger.health import state_keys
@@ -347,11 +348,11 @@ class ChartLookup:
         )
 
     async def _identifier(self, system: str, pid: bytes) -> str | None:
-        """Return a patient's identifier in a system, unless it has since been given to somebody else."""
+        """Return a patient's id in a gateway's system, unless it has since been given to somebody else."""
         table = PeopleTable(self.requests.employer.tables)
         value = await trio.to_thread.run_sync(table.name, system, pid)
         owner = None if value is None else await trio.to_thread.run_sync(table.find, system, value)
-        return value if owner is not None and owner.pid == pid else None
+        return patient_id(value) if value and owner is not None and owner.pid == pid else None
 
     async def _gateway_system(self, person: SignedIn, call: ChartCall) -> str | None:
         """Return the identifier system of the gateway's patient ids, or None if there is no gateway."""

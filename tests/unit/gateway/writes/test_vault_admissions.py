@@ -2,19 +2,21 @@
 
 import math
 import threading
+from urllib.parse import quote
 
 import pytest
 import trio
 
 from p2pledger.custodian.patients import enrolment
 from p2pledger.custodian.patients.admissions import Admissions
-from p2pledger.custodian.patients.details import PatientRecord
+from p2pledger.custodian.patients.details import Demographics, PatientRecord
 from p2pledger.custodian.patients.enrolment_rows import WAITING
 from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
 from p2pledger.primitives.errors import StoreError, Unavailable
 from tests.support.health.world import PID
 from tests.unit.gateway.disclosure.test_vault_break_glass import BTG
 from tests.unit.gateway.vaults import SYSTEM, finding, vault_place
+from tests.unit.gateway.ward import entries
 
 pytestmark = pytest.mark.slow
 FEED = {"who": "feed", "scope": "system/*.cu"}
@@ -126,3 +128,27 @@ async def test_a_repeated_result_is_found_under_a_merge_that_the_chain_lacks(pla
         assert (await place.ask("POST", "Observation", result("Patient/7"), **condition)).status_code == 503
     assert (await place.ask("POST", "Observation", result("Patient/7"), **condition)).status_code == 200
     assert [*vault.chart(pid)] == []
+
+
+@pytest.mark.parametrize(("number", "patient"), [("12/76385", "number--12.2F76385"), ("x y_Ü", "x y_Ü")])
+async def test_a_record_number_that_is_no_fhir_id_names_a_chart(place, number, patient):
+    details = PatientRecord([(SYSTEM, number)], Demographics("Ott, Ann", "1980-03-14"))
+    pid = await place.hospital.dispatcher.patients.change(lambda patients: Admissions(patients).admit(details))
+    by_number = f"identifier={quote(f'{SYSTEM}|{number}', safe='')}"
+    for at, reference in enumerate((f"Patient?{by_number}", f"Patient/{patient}")):
+        body = {name: value for name, value in result(reference, str(at)).items() if name != "id"}
+        for status in (201, 200):
+            answer = await place.ask("PUT", f"Observation?identifier=urn:lab|{at}", body, **FEED)
+            assert answer.status_code == status, answer.text
+    assert await place.custodian.identifier(SYSTEM, pid) == patient
+
+    place.claims = {"amr": ["pwd", "otp"], "auth_time": place.hospital.ward.chain.now_ms // 1000}
+    for path in (
+        f"Observation?patient.{by_number}",
+        f"Observation?patient={patient}",
+        f"Patient/{patient}/$everything",
+    ):
+        found = entries(await place.ask("GET", path, **BTG))
+        assert [one["subject"] for one in found if "subject" in one] == [{"reference": f"Patient/{patient}"}] * 2
+    assert (await place.ask("GET", f"Patient/{patient}", **BTG)).json()["id"] == patient
+    assert (await place.ask("GET", f"Patient/{patient}/$summary", **BTG)).status_code == 200
