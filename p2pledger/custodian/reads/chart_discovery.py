@@ -80,6 +80,8 @@ class ChartDiscovery:
             # A permission for particular records or periods has no coverage.
             or (await self.lists.allowed(reader, ListAllowed(organisation, pid, purpose))).parts
             or (await query.cosigners(pid, ())).closed != "nothing"
+            # She has not chosen this, so the reader must learn that the chart is missing.
+            or await self.lists.is_closed_by_merge(reader, pid, purpose)
         )
         return coverage if await own_patient(ledger, self.custodian.organisation, pid) and is_open else None
 

@@ -164,6 +164,10 @@ class ChartLists:
         reply = await self.changed(reader, ListChanged(request, stamp), colleague)
         return known if reply.allowed is None else _by_ref(reply.allowed)
 
+    async def is_closed_by_merge(self, reader: AccountKey, pid: bytes, purpose: Purpose) -> bool:
+        """Return whether the reader would see more of a chart if it were not merged. Raises like `doubts`."""
+        return (await self._judge(reader, pid)).is_closed_by_merge(purpose)
+
     async def doubts(self, reader: AccountKey, request: ListDoubts) -> DoubtsReply:
         """Return what the reader lacks although the patient has not named it. Raises Unavailable or StoreError."""
         judge = await self._judge(reader, request.pid)

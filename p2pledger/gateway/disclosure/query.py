@@ -9,6 +9,7 @@ from p2pledger.gateway.disclosure.trail import Trail
 from p2pledger.gateway.errors import DENIED, OVER_QUOTA, UNKNOWN_PATIENT
 from p2pledger.gateway.people.staff_readers import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.upstream.pace import Pace
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES, Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.service.http.auth.tokens import Bearer
@@ -49,6 +50,7 @@ class RecordQuery:
     """Whether Lists are searched by their ids alone, to find the patients on them. Such a List is never shown."""
     recorded_merges: dict[str, tuple[str, ...]] = field(default_factory=dict, compare=False)
     """The other ids of each patient whose links this emergency could not read, so that it waits for them only once."""
+    pace: Pace = field(default_factory=Pace, compare=False)
     found_merges: dict[str, tuple[str, ...]] = field(default_factory=dict, compare=False)
     """The other ids of each patient as this request last found them, so that labelling need not look for them again."""
 

@@ -218,7 +218,9 @@ class PatientFinder:
         return pid if pid is not None and await self._is_open(pid, requester) else None
 
     async def _is_open(self, pid: bytes, requester: Requester) -> bool:
-        return await (await PatientChart.of(self.directory, pid, "Patient")).is_open_by_policies(requester)
+        """Return whether a chart is open, or would be without a merge. The reader must learn that it is missing."""
+        chart = await PatientChart.of(self.directory, pid, "Patient")
+        return await chart.is_open_by_policies(requester) or chart.rules.is_closed_by_merge(requester)
 
 
 async def _patient(upstream: Upstream, patient: str) -> ExtractedResource | None:

@@ -7,6 +7,7 @@ the first one is made before the search runs, and later ones are written into th
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from math import inf
 from urllib.parse import urlencode
 
 import trio
@@ -35,7 +36,10 @@ from p2pledger.gateway.search.references import referred_to
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD
+from p2pledger.gateway.time_limits import time_left_s
+from p2pledger.gateway.upstream.client import skipping_silent_types
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT, failures_among
+from p2pledger.gateway.upstream.pace import GUEST_SHARE, Pace
 from p2pledger.health.access.leases import LEASE, is_lease
 from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.health.fhir.search.ranking import Ranking
@@ -44,7 +48,16 @@ from p2pledger.records.wire.details_wire import Requestor
 from p2pledger.service.http.auth.scopes import Scopes
 from p2pledger.service.http.auth.tokens import Bearer
 from p2pledger.service.http.errors import TOO_MANY, Fault, RequestError
-from p2pledger.service.http.federation_wire import AskChart, ChartOffer, Extent, ReadChart, listed_name, name_hash
+from p2pledger.service.http.federation_wire import (
+    AskChart,
+    AskRecords,
+    ChartOffer,
+    ClosedByMerge,
+    Extent,
+    ReadChart,
+    listed_name,
+    name_hash,
+)
 
 _ALL_SCOPES = Scopes.parse("user/*.rs")
 _DUPLICATE = "This patient is merged with another Patient, whose records are not included."
@@ -55,6 +68,8 @@ _LASTING = {MERGED_NOT_COVERED: _DUPLICATE} | {one: one for one in (IN_DOUBT, CL
 _REMEMBERED_MAX, _REMEMBERED_S = 10_000, 300
 _UNSIGNED_MAX, _UNSIGNED_S = 20, 3_600
 """The most filtered searches of a chart by a guest who signs no offer. A chart's opening sends fewer at once."""
+_SILENCE_SHARE = 0.3
+"""The part of a request's time that a guest's emergency waits for one type. Its gateway waits 70% in all."""
 _SIGN_FIRST = Fault(429, "throttled", "Too many offers were left unsigned. Search this chart without filters first.")
 
 
@@ -115,15 +130,25 @@ class MemberRequests:
         default_factory=lambda: TTLCache(_REMEMBERED_MAX, _UNSIGNED_S, trio.current_time)
     )
     """For each visit that the chain has not logged, the number of its filtered searches."""
+    _paces: TTLCache[object, Pace] = field(
+        default_factory=lambda: TTLCache(_REMEMBERED_MAX, _REMEMBERED_S, trio.current_time)
+    )
 
     async def answer(self, ask: AskChart | ReadChart, requester: Requester) -> ChartOffer | Disclosure:
         """Return the records if the guest has the accesses for them, and otherwise an offer."""
-        try:
-            return await self._answer(await self._begin(ask, requester))
-        except RequestError as failure:
-            if failure.fault is not STORE_SWITCHED:
-                raise
-        return await self._answer(await self._begin(ask, requester))
+        pace, wait_s = self._pace(ask.search), _SILENCE_SHARE * time_left_s() if requester.purpose == "BTG" else inf
+        with skipping_silent_types(pace.silent_types, wait_s):
+            try:
+                return await self._answer(await self._begin(ask, requester, pace))
+            except RequestError as failure:
+                if failure.fault is not STORE_SWITCHED:
+                    raise
+            return await self._answer(await self._begin(ask, requester, pace))
+
+    def _pace(self, search: AskRecords) -> Pace:
+        """Return what the guest's earlier requests for the same answer have learned about the upstream server."""
+        key = search.reader, search.pid, search.purpose, search.asked_ms
+        return self._paces.setdefault(key, Pace(GUEST_SHARE))
 
     async def _answer(self, read: _Read) -> ChartOffer | Disclosure:
         chart, guest = await self._chart(read), read.guest
@@ -137,11 +162,14 @@ class MemberRequests:
             return await self._disclose(read, page)
         if is_open:
             await self._log_search(read)
-        return self.offers.make(read.leased or read.ask, guest, _counted(read, page) if is_open else None)
+        offer = self.offers.make(read.leased or read.ask, guest, _counted(read, page) if is_open else None)
+        if not is_open and read.leased is not None and chart.rules.is_closed_by_merge(guest.requester):
+            return ClosedByMerge(offer.offer, offer.should_allow)
+        return offer
 
     # Who asks about whom
 
-    async def _begin(self, message: AskChart | ReadChart, requester: Requester) -> _Read:
+    async def _begin(self, message: AskChart | ReadChart, requester: Requester, pace: Pace) -> _Read:
         ask, leased = (message.ask, message) if isinstance(message, ReadChart) else (message, None)
         search = ask.search
         if not _is_for_file(ask) and any(kind not in SHARED_TYPES for kind in search.types):
@@ -166,7 +194,8 @@ class MemberRequests:
         )
         is_alone = requester.colleague is None and not requester.is_proxy
         can_lease = leased is not None and leased.until_ms > 0 and is_alone and patient != NOBODY
-        return _Read(ask, leased, visit, guest, replace(self._query(ask, caller, guest), may_lease=can_lease), part)
+        query = replace(self._query(ask, caller, guest), may_lease=can_lease, pace=pace)
+        return _Read(ask, leased, visit, guest, query, part)
 
     async def _patient(self, pid: bytes, purpose: str) -> str:
         """Return the upstream server's id for a patient, or NOBODY."""
@@ -308,6 +337,8 @@ def _is_free(rules: Chart, guest: Guest) -> bool:
 def _counted(read: _Read, page: Page | None) -> Sequence[str] | None:
     """Return the results to which an offer is limited. After a failure, the next attempt may rightly find more."""
     if page is None or _is_for_file(read.ask) or any(is_lease(one.operation) for one in read.guest.needed):
+        return None
+    if read.query.pace.slow_charts:  # Another of our gateways may be fast enough to list all results.
         return None
     return None if failures_among(one for one in page.warnings if one not in _LASTING) else page.order
 

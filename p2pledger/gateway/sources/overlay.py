@@ -311,9 +311,18 @@ class OverlayReader:
 
         upstream = self.upstream.skipping_outages(warnings) if query.is_emergency_read else self.upstream
         fetch = PageFetch(upstream, self.locator.hints, resource_types, (patient, *others), parameters, part, fetched)
-        if requester is None:
-            return self._remember_targets(query, await self._search_own(query, fetch)).with_warnings(warnings)
-        if (enough := await self._list_enough(query, requester, fetch)) is None:
+        if query.guest is None or query.guest.can_list_more:
+            fetch.hurry(query.pace.allowance(patient))
+        enough = None
+        try:
+            with released_on_failure():
+                if requester is None:
+                    return self._remember_targets(query, await self._search_own(query, fetch)).with_warnings(warnings)
+                enough = await self._list_enough(query, requester, fetch)
+        except RequestError as failure:
+            if failure.fault is not TOO_MANY or not fetch.can_count_less:
+                raise
+        if requester is None or enough is None:  # Counting has cost too much, so start again without a total.
             allow_time_for(self.upstream.records_max)
             return await self.search(query, resource_types, patient, parameters, replace(part, enough=PAGE_MAX))
         charts, listing = enough
@@ -346,23 +355,17 @@ class OverlayReader:
 
     async def _list_enough(
         self, query: RecordQuery, requester: Requester, fetch: PageFetch
-    ) -> tuple[dict[str, Prediction], Listing] | None:
-        """List results until enough are visible. Return None if counting so many costs more than a request may."""
+    ) -> tuple[dict[str, Prediction], Listing]:
+        """List results until enough are visible. Raise TOO_MANY if counting so many costs more than a request may."""
         # An emergency's lookups are cut short anyway.
         if requester.purpose != "BTG" and (query.guest is None or query.guest.can_list_more):
             fetch.count_visible = self._counter(query)
-        try:
-            with released_on_failure():
+        charts, listing = await self._list(query, requester, fetch)
+        fetch.require_countable()
+        while await fetch.widen(listing.matches, listing.withheld):
+            with separate_account():  # The lookups of one round are not needed in the next.
                 charts, listing = await self._list(query, requester, fetch)
-                fetch.require_countable()
-                while await fetch.widen(listing.matches, listing.withheld):
-                    with separate_account():  # The lookups of one round are not needed in the next.
-                        charts, listing = await self._list(query, requester, fetch)
-                    fetch.require_countable()
-        except RequestError as failure:
-            if failure.fault is TOO_MANY and fetch.can_count_less:
-                return None
-            raise
+            fetch.require_countable()
         return charts, listing
 
     def _counter(self, query: RecordQuery) -> CountVisible:

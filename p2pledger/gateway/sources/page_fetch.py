@@ -2,7 +2,7 @@
 
 A later page fetches its own records by id. A first page fetches a short search whole, and of a long one only the first
 results. `overlay.py` checks those against the consents, and asks for more until enough are visible. Where the results
-are cut, and so whether there is a total, depends only on the visible records.
+are cut, and so whether there is a total, depends only on the visible records, unless counting takes too long.
 """
 
 from collections import Counter, defaultdict
@@ -23,6 +23,7 @@ from p2pledger.gateway.search.paging import PAGE_MAX, Parameters, Result, Slice
 from p2pledger.gateway.search.references import comma_lists, name_of
 from p2pledger.gateway.upstream.charts import is_by_target, search_chart
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream, UpstreamResult
+from p2pledger.gateway.upstream.pace import Allowance
 from p2pledger.gateway.upstream.recent_results import recent_part
 from p2pledger.gateway.upstream.scans import Bookmark, OrderedScan, Scan
 from p2pledger.health.fhir.search.latest import Codes, codes_of, latest_of_each, time_of
@@ -125,6 +126,7 @@ class PageFetch:
     count_visible: CountVisible | None = None
     """If given, a search with too many results for a total raises TOO_MANY, instead of holding them all."""
     warnings: list[str] = field(default_factory=list)
+    _allowance: Allowance | None = None
     _short: dict[str, list[ExtractedResource]] = field(default_factory=dict)
     """For each owner, the results of the types that were fetched at once."""
     _long: dict[tuple[str, str], _FirstResults | _LatestResults] = field(default_factory=dict)
@@ -135,6 +137,27 @@ class PageFetch:
     _bookmarks: dict[tuple[str, str], Bookmark] = field(default_factory=dict)
     _past_cut: set[str] = field(default_factory=set)
     _held_bytes: int = 0
+
+    def hurry(self, allowance: Allowance) -> None:
+        """Read more than the page needs only in this time. A count that takes longer raises TOO_MANY."""
+        self._allowance, received = allowance, Counter[str]()
+        if not self.can_count_less or self.part.start + (self.part.count or 0) > PAGE_MAX:
+            return
+        if allowance.is_used_up:
+            self.part = replace(self.part, enough=PAGE_MAX)
+            return
+
+        def check(page: ResultPage) -> None:
+            received[kind := page.search.path[0]] += len(page.items)
+            if kind in self.types and self._can_stop_early(kind):
+                allowance.require_time(received[kind])
+
+        self.upstream = self.upstream.checking_pages(check)
+
+    def _can_stop_early(self, kind: str) -> bool:
+        """Return whether the first results of a type can be had without reading them all."""
+        scan, ranking = Scan(self.upstream, kind, self.owners[0], self.parameters), self.part.ranking
+        return (ranking is None and not scan.sort) or scan.can_be_sorted(ranking)
 
     async def records_of(self, owner: str) -> Sequence[ExtractedResource]:
         """Return the records of one chart that have to be checked against the consents, in the search's order."""
@@ -248,7 +271,8 @@ class PageFetch:
                 is_only_source = part.ranking is None and len(self.owners) == 1
                 self._long[owner, kind] = _LatestResults(scan, part.latest, is_only_source)
             else:
-                ordered = OrderedScan(scan, part.ranking, part.listed, self._bookmarks.get((owner, kind)))
+                bookmark = self._bookmarks.get((owner, kind))
+                ordered = OrderedScan(scan, part.ranking, part.listed, bookmark, self._allowance)
                 self._long[owner, kind] = _FirstResults(scan, ordered, self._enough)
         if long:
             await self._begin_long(self.types)

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
-from p2pledger.gateway.disclosure.break_glass import refusal
+from p2pledger.gateway.disclosure.break_glass import refusal, refusal_by_merge
 from p2pledger.gateway.disclosure.decisions import DENIAL_EVERY_MS, Decisions
 from p2pledger.gateway.disclosure.gate import Opened, Page, Unopened
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
@@ -41,7 +41,7 @@ from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import REMOTE, SHARED_TYPES
-from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
+from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.sources.locator import Location, Locator
@@ -62,6 +62,7 @@ from p2pledger.service.http.federation_wire import (
     AskRecords,
     ChartOffer,
     ChartPage,
+    ClosedByMerge,
     Extent,
     FindPatient,
     ListedPage,
@@ -354,9 +355,9 @@ class RemoteGatewayReader:
             ask, extent = AskChart(request, sort, None if part.order is None else tuple(part.keys)), Extent()
         else:
             ask = AskChart(replace(request, start=part.start, count=part.count), sort)
-            extent = Extent(
-                part.enough, tuple(bytes.fromhex(key.partition("/")[2]) for key in part.listed), part.latest
-            )
+            # The other gateway checks a listing twice, and the page that it is for must follow in the same request.
+            enough = min(part.enough, PAGE_MAX) if part.listed and part.enough else part.enough
+            extent = Extent(enough, tuple(bytes.fromhex(key.partition("/")[2]) for key in part.listed), part.latest)
         try:
             message = self._message(search.query, search.exchange, ask, extent)
             page = await self._by_newest_route(partial(self._fetch, search), message)
@@ -391,12 +392,14 @@ class RemoteGatewayReader:
             return offered
         if not offered.should_allow and self._is_logged(search):
             await self.timing.wait()
-            return None
-        began = trio.current_time()
-        page = await search.exchange.accept(request, offered.offer, search.exchange.ask)
-        if page is None:
+        else:
+            began = trio.current_time()
+            if (page := await search.exchange.accept(request, offered.offer, search.exchange.ask)) is not None:
+                return page
             self.timing.record(trio.current_time() - began)
-        return page
+        if isinstance(offered, ClosedByMerge):
+            raise refusal_by_merge(search.query, await self.directory.member(search.query.caller))
+        return None
 
     def _is_logged(self, search: _Search) -> bool:
         """Return whether this reader's denial was logged a short while ago. If not, the caller must log it."""

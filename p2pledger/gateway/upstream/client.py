@@ -94,6 +94,7 @@ _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _NO_ANSWER = "the upstream server does not answer in time"
 _log = structlog.get_logger()
 _response_limit_s: ContextVar[float] = ContextVar("upstream_response_limit_s", default=inf)
+_silent_types: ContextVar[tuple[set[str], float] | None] = ContextVar("upstream_silent_types", default=None)
 _Keyed: TypeAlias = dict[object, ExtractedResource]
 
 
@@ -219,6 +220,7 @@ class Upstream:
     _seen_categories: frozenset[str] = frozenset()
     _withheld_types: set[str] | None = None
     _outage_warnings: list[str] | None = None
+    _before_next_page: Callable[[ResultPage], None] | None = None
     _logged_types: set[str] = field(default_factory=set)
     types_with_patient_lists: set[str] = field(default_factory=set)
     """The types for which the server has been seen to understand `patient=a,b` (`bundles.py`)."""
@@ -286,6 +288,10 @@ class Upstream:
     def skipping_outages(self, warnings: list[str]) -> "Upstream":
         """Return a client that goes on if one of several types fails, and adds a warning to this list instead."""
         return replace(self, _outage_warnings=warnings)
+
+    def checking_pages(self, check: Callable[[ResultPage], None]) -> "Upstream":
+        """Return a client that calls `check` before it goes on after a page, so that the caller can give up."""
+        return replace(self, _before_next_page=check)
 
     def sharing_time(self) -> AbstractContextManager[None]:
         """Keep a type that hangs from using up the request's time, if the answer may do without it."""
@@ -426,6 +432,8 @@ class Upstream:
         url, search = page.next_url, page.search
         if url in page.urls:
             raise RequestError(NO_UPSTREAM)
+        if url is not None and self._before_next_page is not None:
+            self._before_next_page(page)
         try:
             if url is None:
                 following = search.following()
@@ -643,8 +651,13 @@ class Upstream:
     async def _request(self, url: str) -> tuple[int, Mapping[str, str], bytes]:
         # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.
         headers = {"Accept": FHIR_JSON, "Prefer": "handling=strict", "Cache-Control": "no-cache", **CONSISTENT}
-        with trio.move_on_after(_response_limit_s.get()):
-            return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
+        silent, wait_s = _silent_types.get() or (set(), inf)
+        kind = re.split("[/?]", url.removeprefix(f"{self.base}/"), maxsplit=1)[0]
+        if kind not in silent:
+            with trio.move_on_after(wait_s) as waiting, trio.move_on_after(_response_limit_s.get()):
+                return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
+            if waiting.cancelled_caught:
+                silent.add(kind)
         raise RequestError(NO_UPSTREAM, _NO_ANSWER)
 
 
@@ -656,6 +669,16 @@ def responses_within(limit_s: float) -> Iterator[None]:
         yield
     finally:
         _response_limit_s.reset(outer)
+
+
+@contextmanager
+def skipping_silent_types(silent: set[str], wait_s: float) -> Iterator[None]:
+    """Fail the block's upstream requests for these types at once, and add each type that takes longer than `wait_s`."""
+    outer = _silent_types.set((silent, wait_s))
+    try:
+        yield
+    finally:
+        _silent_types.reset(outer)
 
 
 def _changed_until(filters: Sequence[tuple[str, str]], time: str) -> list[tuple[str, str]]:

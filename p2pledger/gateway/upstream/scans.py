@@ -21,6 +21,7 @@ from p2pledger.gateway.upstream.client import (
     Upstream,
     is_later_page_refused,
 )
+from p2pledger.gateway.upstream.pace import Allowance, TooSlow
 from p2pledger.gateway.upstream.searches import UpstreamSearch
 from p2pledger.gateway.upstream.stay_searches import with_filters
 from p2pledger.health.fhir.search.ranking import Ranking
@@ -76,8 +77,15 @@ class Scan:
         self.warnings.update(dict.fromkeys(page.warnings))
         return with_filters(self.kind, self._own.results(page.items, lambda one: one.resource), self.filters)
 
-    async def select(self, choose: Choose, most: int | None = None) -> list[ExtractedResource]:
-        """Read all pages, and hold only what `choose` keeps. Raises TooManyRecords if there are more than `most`."""
+    def can_be_sorted(self, ranking: Ranking | None) -> bool:
+        """Return whether the server should be able to send the results in the order that is wanted."""
+        is_by_date = ranking is not None and ranking.sort in ("", "-date") and "date" in PARAMETERS[self.kind]
+        return (bool(self.sort) or is_by_date) and self.upstream.traits.can_search(self.kind, "_sort")
+
+    async def select(
+        self, choose: Choose, most: int | None = None, allowance: Allowance | None = None
+    ) -> list[ExtractedResource]:
+        """Read all pages, and hold only what `choose` keeps. Raises TooManyRecords beyond `most`, and TooSlow."""
         page: ResultPage | None = await self.first()
         kept, count = list[ExtractedResource](), 0
         while page is not None:
@@ -86,6 +94,8 @@ class Scan:
                 raise TooManyRecords
             kept = choose([*{name_of(one): one for one in (*kept, *self.matches(page))}.values()])
             require_room(sum(len(one.data) for one in kept))
+            if allowance is not None and page.next_url is not None:
+                allowance.require_time(count)
             page = await self.after(page)
         return kept
 
@@ -96,11 +106,19 @@ class OrderedScan:
     If the server can sort them, only the pages that are needed are read. Otherwise all are, to find the first results.
     """
 
-    def __init__(self, scan: Scan, ranking: Ranking | None, listed: Collection[str], bookmark: Bookmark | None) -> None:
+    def __init__(
+        self,
+        scan: Scan,
+        ranking: Ranking | None,
+        listed: Collection[str],
+        bookmark: Bookmark | None,
+        allowance: Allowance | None = None,
+    ) -> None:
         """`listed` names the results that earlier requests have taken, and `bookmark` says where those stopped."""
         self.bookmarks = dict[str, Bookmark]()
         """The page on which each result was found, if the server sorts."""
         self._scan, self._ranking, self._seen, self._resume_at = scan, ranking, {*listed}, bookmark
+        self._allowance = allowance
         self._waiting = deque[ExtractedResource]()
         self._page: ResultPage | None = None
         self._has_begun = self._has_read_all = False
@@ -125,15 +143,17 @@ class OrderedScan:
             return
         if self._ranking is None and not scan.sort:
             self._add(await scan.first(size=count))
-        elif not scan.upstream.traits.can_search(scan.kind, "_sort"):
+        elif not scan.can_be_sorted(self._ranking):
             return
         elif scan.sort:
             if len((page := await scan.first(scan.sort, count)).search.categories) <= 1:
                 self._add(page)
-        elif "date" in PARAMETERS[scan.kind]:
+        elif self._allowance is not None and self._allowance.is_used_up:
+            await self._begin_by_date(count)
+        else:
             try:  # A clinical date can lie in other elements than the server sorts by, so our own order is better.
-                await self._sort_here(count, scan.upstream.records_max)
-            except TooManyRecords:
+                await self._sort_here(count, scan.upstream.records_max, self._allowance)
+            except (TooManyRecords, TooSlow):
                 await self._begin_by_date(count)
 
     async def _begin_by_date(self, count: int) -> None:
@@ -182,10 +202,10 @@ class OrderedScan:
         self._seen.update(new)
         self._waiting += new.values()
 
-    async def _sort_here(self, count: int, most: int | None = None) -> None:
+    async def _sort_here(self, count: int, most: int | None = None, allowance: Allowance | None = None) -> None:
         """Read all pages, and keep the first results that are new. Spare ones make up for those that are hidden."""
         size = 2 * count
-        found = await self._scan.select(lambda some: self._sorted(some)[:size], most)
+        found = await self._scan.select(lambda some: self._sorted(some)[:size], most, allowance)
         self._has_read_all = len(found) < size
         self._seen.update(map(name_of, found))
         self._waiting += found

@@ -184,6 +184,10 @@ class ReadChart(Record, frozen=True, tag=9):
         return self.ask.reader
 
 
+class ClosedByMerge(ChartOffer, frozen=True, tag=10):
+    """The reply to a `ReadChart` for a chart that only a merge has closed. Its offer puts the refusal into her log."""
+
+
 class ListedPage(Record, frozen=True):
     """The reply to a `ReadChart` once the chain has allowed it."""
 
@@ -195,7 +199,7 @@ class ListedPage(Record, frozen=True):
 RecordsRequest: TypeAlias = ReadChart | AskChart | AskRecords
 RecordsReply: TypeAlias = Offer | SealedPage
 RECORDS_REPLY: Shape[RecordsReply] = Shape(RecordsReply)
-CHART_REPLY: Shape[ChartOffer | SealedPage] = Shape(ChartOffer | SealedPage)
+CHART_REPLY: Shape[ChartOffer | SealedPage] = Shape(ChartOffer | ClosedByMerge | SealedPage)
 
 
 class OfferedPart(Record, frozen=True):
