@@ -16,21 +16,17 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from p2pledger.client.expiry import expiry_findings, expiry_in
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.requests import FAULTS
 from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.checks.member import MemberCheck
 from p2pledger.custodian.checks.state_copies import CopyCheck
-from p2pledger.custodian.service.database import custodian_of
-from p2pledger.custodian.staff.console_key import console_key
 from p2pledger.home.config import Address
 from p2pledger.home.home import Home
 from p2pledger.hospital import derived, probes
 from p2pledger.hospital.merge_links import check_merge_links
+from p2pledger.hospital.partner_checks import check_partners
 from p2pledger.hospital.probes import Answer, ProbeFailed
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.judge import state_copy
-from p2pledger.records.wire.connection import VaultAddress, open_vault
-from p2pledger.records.wire.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.service.jobs import FAILING_METRIC
 from p2pledger.service.register import Listing, read_listings
 
@@ -85,7 +81,7 @@ def service_checks(home: Home, gateways: Sequence[tuple[Path, Listing]] = ()) ->
     yield "merge links", check_merge_links
     if home.config.is_hospital:
         yield "settings", _check_folders
-        yield "partners", _check_partners
+        yield "partners", check_partners
     if home.config.staff.base:
         yield "staff", _check_provider
     if home.config.notices.smtp:
@@ -241,31 +237,6 @@ async def _check_mail_server(home: Home, _ledger: LedgerClient | None, _now_ms: 
     except (Unavailable, trio.TooSlowError) as error:
         reason = str(error) or "the mail server does not answer in time"
         health.fail(f"its patients get no e-mail notices: {reason}", "check the mail server, and [notices]")
-    return health
-
-
-async def _check_partners(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
-    """Ask each partner's vault service as our consoles do, about a patient who does not exist."""
-    health = Checkup(home.card.name)
-
-    async def ask(name: str, listed: str) -> None:
-        member = home.address_book.named(name)
-        at = Address.parse(listed) if listed else member.addresses.vault
-        if at is None:
-            health.fail(f"its partner {name} has not published its vault's address", "ask it to run 'member setup'")
-            return
-        where, key = VaultAddress(name, at.host, at.port, member.node), console_key(custodian_of(home))
-        try:
-            with trio.fail_after(probes.ANSWER_S):
-                async with open_vault(where, key, home.founding.chain) as vault:
-                    await vault.ask(ListAllowed(home.card.organisation, bytes(16), "TREAT"), AllowedReply)
-        except FAULTS as error:
-            remedy = f"ask it to check its vault service, and that its [partners] list your key {key.public.hex()}"
-            health.fail(f"its charts lack the records of {name}: {str(error) or 'no answer in time'}", remedy)
-
-    async with trio.open_nursery() as nursery:
-        for name, partner in home.config.partners.items() if home.config.staff.base else ():
-            nursery.start_soon(ask, name, partner.vault)
     return health
 
 

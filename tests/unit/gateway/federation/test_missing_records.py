@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
+from p2pledger.custodian.reads.chart_discovery import ChartDiscovery
 from p2pledger.gateway.operations import summary, summary_results
 from p2pledger.gateway.sources import overlay, page_fetch
 from p2pledger.gateway.upstream import client, pace
@@ -71,6 +72,22 @@ def test_a_chart_that_only_a_merge_has_closed_is_said_to_be_missing(mode, by_ide
     assert {*before.shown} == {ours, theirs}
     assert [(one.shown, "a merge" in one.text) for one in closed] == [([ours], True)] * 2
     assert (objected.shown, "a merge" in objected.text) == ([ours], False), "her own choice stays concealed"
+
+
+def test_a_vault_admits_to_a_chart_that_only_a_merge_has_closed(monkeypatch):
+    """A console asks in the same way, and would otherwise say that the partner does not know her."""
+    find, outcomes = ChartDiscovery.find, []
+
+    async def noted(*request):
+        outcomes.append(((found := await find(*request)).outcome, {level for _, level in found.coverage}))
+        return found
+
+    monkeypatch.setattr(ChartDiscovery, "find", noted)
+    visit = record("Encounter", 1, "twin")
+    hiding = Grant(Consent(1, "twin", reader=OURS, excludes=Selection("visit", visit.name)))
+    steps = hiding, Join(Merge(2, "anna", "twin")), Wait(2), Ask(DOCTOR, ALLERGIES)
+    exchanges(Settings("mixed", "basic-normal"), [visit], *steps)
+    assert ("found", {"none"}) in outcomes
 
 
 @pytest.mark.parametrize("kind", ["Observation", "Condition", "Patient"])
