@@ -99,7 +99,7 @@ def test_one_of_two_validators_votes_again_without_signing_twice(pair, lost, ste
     lose_and_restore(pair, lost, steps, alone_ms)
 
 
-@pytest.mark.long
+@pytest.mark.extended("exhaustive")
 @pytest.mark.parametrize("lost", [0, 1])
 @pytest.mark.parametrize("alone_ms", [0, 8_000])
 @pytest.mark.parametrize("steps", range(16))
