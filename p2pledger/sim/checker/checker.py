@@ -277,6 +277,8 @@ class Observer:
         if life.owes_evidence:
             self._demand_evidence(life, at_ms)
         heard = self._bodies.get(body) or self._reader.read_message(body)
+        if heard.origin == life.node or heard.destination not in (None, life.node):
+            return  # The node does not open its own relays, or those that it only forwards.
         if heard.kind == INQUIRY_ANSWER:
             self._is_answered(life, source, heard)
         elif heard.origin is not None and source not in self._nodes:

@@ -93,6 +93,8 @@ class ParsedWireMessage:
     """The node that a relayed message comes from."""
     is_readable: bool = True
     """False if the message is malformed."""
+    destination: bytes | None = None
+    """The only node that reads a relayed message, or None if all do."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,11 +260,13 @@ class Reader:
 
     def _relayed(self, value: tuple[Any, ...]) -> ParsedWireMessage:
         """Parse a relayed message. The relaying node is responsible only for the envelope."""
-        _, origin, _, _, body, _ = value
+        _, origin, destination, _, body, _ = value
         try:
             inner = self._message(unpack(body))
         except Unreadable:
             return ParsedWireMessage(RELAY, origin=sized(origin))
+        if inner.origin is not None:  # A node is shown one of its own relays, and reads only the serial number.
+            return ParsedWireMessage(RELAY, inner.statements, headers=inner.headers, origin=sized(origin))
         return ParsedWireMessage(
             inner.kind,
             inner.statements,
@@ -271,6 +275,7 @@ class Reader:
             inner.standing,
             inner.serial,
             sized(origin),
+            destination=None if destination is None else sized(destination),
         )
 
     def read_evidence(self, operations: bytes) -> list[tuple[Statement, Statement]]:

@@ -27,7 +27,7 @@ from p2pledger.consensus.messages import (
     Vote,
     statement,
 )
-from p2pledger.engine.messages import Agreement, Inquiry, InquiryAnswer, PeerMessage, Status
+from p2pledger.engine.messages import Agreement, Inquiry, InquiryAnswer, PeerMessage, Relay, Status
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
@@ -37,6 +37,7 @@ from p2pledger.primitives.ids import (
     Epoch,
     Height,
     Millis,
+    NodeId,
     Nonce,
     Signature,
     ValidatorId,
@@ -95,6 +96,12 @@ class History:
             if other != node:
                 self.observer.overheard(node, other, body)
         return body
+
+    def relay(self, origin: int, destination: int | None, message: PeerMessage) -> Relay:
+        """Wrap a message for a missing link. The checker does not verify the envelope's signature."""
+        ids = [NodeId(key.public) for key in self.node_keys]
+        addressee = None if destination is None else ids[destination]
+        return Relay(ids[origin], addressee, 1, encode(message), Signature(bytes(64)))
 
     def receives(self, source: int, target: int, body: bytes) -> None:
         """What was sent arrives."""

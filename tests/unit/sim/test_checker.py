@@ -119,6 +119,13 @@ def a_status_says_more_than_is_durable(is_forged: bool) -> None:
     history.sends(1, history.status(0, 1 if is_forged else 0))
 
 
+@breaks("4, I5: node 1 reported")
+def a_relayed_status_is_its_innermost_origins(is_forged: bool) -> None:
+    history = History(0)
+    status = history.status(10_000, 0)
+    history.sends(1, history.relay(1, 0, status if is_forged else history.relay(0, None, status)))
+
+
 @breaks("I6: node 0 executed")
 def a_height_is_told_of_twice(is_forged: bool) -> None:
     history = History()
@@ -585,6 +592,25 @@ def a_contradiction_is_shown_and_not_kept(is_forged: bool) -> None:
         history.observer.wrote(2, encode(history.evidence(first, second)))
     history.now += EVIDENCE_GRACE_MS + 1
     history.receives(1, 2, encode(BatchAnnounce(())))
+
+
+def _relays_a_second_proposal(origin: int, destination: int | None) -> None:
+    history = History(0)
+    first, second = (history.propose(history.header(variant=variant)) for variant in (0, 1))
+    history.receives(0, 2, history.utters(first))
+    history.receives(1, 2, history.sends(1, history.relay(origin, destination, Agreement(history.signed(second)))))
+    history.now += EVIDENCE_GRACE_MS + 1
+    history.receives(1, 2, encode(BatchAnnounce(())))
+
+
+@breaks("I11: node 2 received conflicting messages")
+def a_contradiction_counts_only_at_its_destination(is_forged: bool) -> None:
+    _relays_a_second_proposal(1, 2 if is_forged else 3)
+
+
+@breaks("I11: node 2 received conflicting messages")
+def a_contradiction_counts_in_a_broadcast_unless_that_is_the_nodes_own(is_forged: bool) -> None:
+    _relays_a_second_proposal(1 if is_forged else 2, None)
 
 
 @breaks("I11: node 2 keeps evidence against an honest")
