@@ -231,7 +231,7 @@ def losses(connection: Connection, accept: bool, rolled_back: bool) -> None:
     """List what was lost since the backup from which this member was restored, and how to get it back.
 
     The exit status is 1 while something urgent is missing. Accept the losses when you have recovered what you can:
-    backups and audits then stop asking for the records that are still missing.
+    backups and audits then stop asking for the records that are still missing, and the staff list counts as it is.
 
     \b
     Example:

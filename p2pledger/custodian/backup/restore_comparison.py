@@ -1,4 +1,4 @@
-"""Compare the custodian's database with the chain, to find the patients and renames that a restore has lost.
+"""Compare the custodian's database with the chain, to find the patients and staff changes that a restore has lost.
 
 A database counts as restored if a backup has marked it (`node/home/backup_mark.py`), if it is behind its revision file
 (`service/database/restores.py`), or if it lacks a patient whom this custodian has enrolled, because an enrolment is
@@ -25,11 +25,14 @@ from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.reads.lost_records import RESTORES, LostRecords
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.custodian.staff.account_marks import AccountMarks
+from p2pledger.custodian.staff.list_file import StaffListReader
+from p2pledger.custodian.staff.staff_list import StaffList
+from p2pledger.custodian.staff.withdrawn_rights import StaffOnChain
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import load_all
 from p2pledger.health.enrolment.contracts import CUSTODIAL
 from p2pledger.health.enrolment.status import decode_entry, status_of
-from p2pledger.health.identity.credentials import Credential, credentials_of
+from p2pledger.health.identity.credentials import credentials_of
 from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.home.home import Home
 from p2pledger.primitives.codec import Record, decode, encode
@@ -146,15 +149,17 @@ class Comparison:
             missing = [one for one in candidates if self._is_missing(rows, one, systems)]
         since = last if mark is None or mark == UNKNOWN_AGE else mark
         merges, separated = (self._merges(), [*self._separations(since.height)]) if is_restored else ({}, [])
-        credentials = self._credentials() if is_restored or is_blank else []
+        staff = self._staff() if is_restored or is_blank else StaffOnChain({}, [])
+        listed = StaffListReader().last_usable(self.tables) if is_restored else None
         with self.tables.transaction() as rows:
             if (rows.backup_mark(), self._last(rows)) != (mark, last):
                 return  # Another process was faster, and a clerk may have acted on its result.
             # A blank database may be a deleted one or a new one. Either way, no restriction may be overlooked.
             kept = (one for one in missing if is_restored or self._has_restrictions(one.did))
             self._note_missing(rows, [one for one in kept if self._is_missing(rows, one, systems)])
-            AccountMarks(self.tables.keys).note_undone(rows, credentials)
+            AccountMarks(self.tables.keys).note_undone(rows, staff.credentials)
             if is_restored:
+                staff.note_withdrawn(rows, listed or StaffList({}), since, now.time_ms)
                 for pair in separated:
                     MergeRows(rows).keep_apart(*pair)
                 for pid, direct in merges.items():
@@ -179,9 +184,10 @@ class Comparison:
     def _patients(self) -> Iterator[Identity]:
         return (one for one in identities_of(self.organisation, self.state) if one.kind == "patient")
 
-    def _credentials(self) -> list[Credential]:
-        staff = (one for one in identities_of(self.organisation, self.state) if one.kind != "patient")
-        return [held for one in staff for held in credentials_of(one.did, self.state)]
+    def _staff(self) -> StaffOnChain:
+        staff = [one for one in identities_of(self.organisation, self.state) if one.kind != "patient"]
+        credentials = [held for one in staff for held in credentials_of(one.did, self.state)]
+        return StaffOnChain({one.did: one for one in staff}, credentials)
 
     def _unknown(self, rows: Rows, after: int) -> Iterator[Identity]:
         """Yield the patients whom the database lacks, of those who were registered after a height (0: all)."""

@@ -33,8 +33,10 @@ from p2pledger.custodian.patients.index import TABLE as PEOPLE
 from p2pledger.custodian.reads.lost_records import RESTORES
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
 from p2pledger.custodian.staff.identity_rows import Enrolled
-from p2pledger.custodian.staff.list_file import read_staff_file
+from p2pledger.custodian.staff.list_file import StaffListReader, read_staff_file
 from p2pledger.custodian.staff.registration import TABLE as STAFF
+from p2pledger.custodian.staff.staff_list import StaffList
+from p2pledger.custodian.staff.withdrawn_rights import overruled_subjects, trust_list
 from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent, load_all
@@ -130,14 +132,17 @@ def open_restores(tables: Tables) -> list[Restore]:
 def accept_losses(home: Home, tables: Tables) -> None:
     """Stop reporting the losses of all restores so far, except missing patients. Blocks, and raises StoreError.
 
-    Backups and audits stop asking for the record batches that are missing now.
+    Backups and audits stop asking for the record batches that are missing now, and the staff list counts as it is.
     """
     restores = open_restores(tables)
     if restores and (lost := _missing_batches(home)):
         lines = "".join(f"{one}\n" for one in sorted({*lost, *accepted_as_lost(home)}))
         replace_file(home.layout.lost_batches, lines.encode())
-    for one in restores:
-        tables.put(RESTORES, replace(one, is_accepted=True).row())
+    if restores:
+        with tables.transaction() as rows:
+            trust_list(rows)
+            for one in restores:
+                rows.put(RESTORES, replace(one, is_accepted=True).row())
     home.layout.abandoned_blocks.unlink(missing_ok=True)
 
 
@@ -152,12 +157,14 @@ def counted_losses(home: Home, tables: Tables, now_ms: int) -> list[Loss]:
     losses, restores = [*_lost_blocks(home), *_lost_patients(home, tables)], open_restores(tables)
     if restores and home.state.is_dir():
         losses += _lost_records(home)
+        staff_file = home.layout.root / home.config.vault.staff
         with home_state(home) as state:
             identities = [*identities_of(home.card.organisation, state)]
             losses += _undone_imports(tables, restores, identities, state)
             losses += _lost_links(tables, restores, home.card.organisation)
             losses += _lost_cards(tables, _consents_during(restores, identities, state), now_ms)
-            losses += _lost_departures(tables, home.layout.root / home.config.vault.staff, identities, now_ms)
+            losses += _lost_departures(tables, staff_file, identities, now_ms)
+            losses += _withdrawn_rights(tables, staff_file, now_ms)
     return losses
 
 
@@ -284,6 +291,23 @@ def _lost_departures(tables: Tables, file: Path, identities: Sequence[Identity],
     if subjects:
         what = f"the staff list still has {counted(len(subjects), 'person', 'people')} whom the chain has suspended"
         yield Loss(what, STAFF_LIST.remedy, is_urgent=True, items=sorted(subjects))
+
+
+def _withdrawn_rights(tables: Tables, file: Path, now_ms: int) -> Iterator[Loss]:
+    """Find people to whom the restored staff list still gives what the chain has withdrawn."""
+    try:
+        staff = read_staff_file(file, tables)
+    except InvalidInput:
+        staff = StaffListReader().last_usable(tables) or StaffList({})
+    with tables.reading() as rows:
+        subjects = overruled_subjects(rows, staff, now_ms)
+    if subjects:
+        what = (
+            f"the staff list gives {counted(len(subjects), 'person', 'people')} a role, or the right to break the "
+            "glass, that the chain has withdrawn since. The chain's entry counts for now"
+        )
+        remedy = f"{STAFF_LIST.remedy}. Only if the list is right, run {_ACCEPT}, which gives those rights back"
+        yield Loss(what, remedy, is_urgent=True, items=subjects)
 
 
 async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) -> Checkup:

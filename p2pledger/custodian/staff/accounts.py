@@ -4,19 +4,20 @@ Taking a newcomer for the earlier holder gives them that person's consents. Taki
 frees them from patients' blocks. So where the list leaves a doubt, the account has no access until an operator decides.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import partial
 
 from p2pledger.custodian.patients.details import Demographics
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import Rows, Tables
 from p2pledger.custodian.staff.account_marks import AccountMarks
 from p2pledger.custodian.staff.account_rows import Account, AccountRows
 from p2pledger.custodian.staff.identity_rows import registered_subjects
 from p2pledger.custodian.staff.list_rows import PersonIds, folded_subject
 from p2pledger.custodian.staff.staff_list import GATEWAY, ListedPerson, StaffList
+from p2pledger.custodian.staff.withdrawn_rights import corrected
 from p2pledger.primitives.errors import InvalidInput, StoreError
 
 
@@ -46,16 +47,21 @@ class StaffAccounts:
 
     def employee(self, subject: str) -> ListedPerson | None:
         """Return the contract of somebody who signs in, or None if there is none or it is in doubt who they are."""
-        contract = self.staff.employee(subject, self.now_ms)
-        account = None if contract is None else self._account(subject)
-        return None if contract is None or account is None else self._with_holder(contract, subject, account)
+        if not self.staff.employee(subject, self.now_ms) or (account := self._account(subject)) is None:
+            return None
+        with self.tables.reading() as rows:
+            contract = self._contracts(rows, [subject])[subject]
+        return contract and self._with_holder(contract, subject, account)
 
     def look_up(self, subject: str) -> ListedPerson | None:
         """Return a contract like `employee`, but change nothing. None also while the account is changing hands."""
-        contract = self.staff.employee(subject, self.now_ms)
         with self.tables.reading() as rows:
+            contract = self._contracts(rows, [subject])[subject]
             is_certain = self._holders(accounts := AccountRows(rows), [subject])[subject] is Holder.SAME
             return self._with_holder(contract, subject, accounts.get(subject)) if contract and is_certain else None
+
+    def _contracts(self, rows: Rows, subjects: Iterable[str]) -> dict[str, ListedPerson | None]:
+        return corrected(rows, {one: self.staff.employee(one, self.now_ms) for one in subjects})
 
     @property
     def _marks(self) -> AccountMarks:
@@ -106,10 +112,9 @@ class StaffAccounts:
         with self.tables.reading() as rows:
             accounts, subjects = AccountRows(rows), (GATEWAY, *registered_subjects(rows))
             certain = (one for one, holder in self._holders(accounts, subjects).items() if holder is Holder.SAME)
-            contracts = {one: self.staff.employee(one, self.now_ms) for one in certain}
             return {
                 one: contract and self._with_holder(contract, one, accounts.get(one))
-                for one, contract in contracts.items()
+                for one, contract in self._contracts(rows, certain).items()
             }
 
     def _news(self, accounts: AccountRows) -> tuple[dict[str, str], list[str]]:

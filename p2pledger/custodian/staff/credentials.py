@@ -23,7 +23,7 @@ from p2pledger.wallet.keyring import Custodian
 CREDENTIAL_MS = 30 * DAY_MS
 RENEWED_MS = 5 * DAY_MS
 """How long before its expiry a credential is renewed."""
-_BACKDATE_MS = 60_000
+BACKDATE_MS = 60_000
 """Credentials are backdated by this much, to allow for clock skew."""
 _RECHECK_MS = 60_000
 """How soon to check again if the chain has a credential that our node does not show yet, or that is expiring."""
@@ -32,6 +32,11 @@ _RECHECK_MS = 60_000
 def personal_group(custodian: Custodian, subject: str) -> Bytes16:
     """Return the handle of the group that contains all identities of the person who had this account name first."""
     return personal_handle(custodian.organisation, custodian.derived(encode(("person", folded_subject(subject)))))
+
+
+def may_break_glass(held: Credential) -> bool:
+    """Return whether a credential has a group whose members may break the glass."""
+    return any(group.is_break_glass for group in held.groups)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +51,7 @@ class StaffCredentials:
         ends_ms = min(now_ms + CREDENTIAL_MS, employee.until_ms or 2**62)
         groups = self.groups(employee)
         mark = employee.mark(did) if employee.mark else None
-        new = issue_credential(did, employee.role, now_ms - _BACKDATE_MS, ends_ms, groups=groups, licence_commit=mark)
+        new = issue_credential(did, employee.role, now_ms - BACKDATE_MS, ends_ms, groups=groups, licence_commit=mark)
         held = await self._held(did, employee.role)
         if held is None or not held.is_valid(now_ms):
             try:
@@ -65,6 +70,12 @@ class StaffCredentials:
         else:
             ends_ms = held.valid_to_ms
         return min(ends_ms, now_ms + DAY_MS)
+
+    async def is_withdrawn(self, did: bytes, employee: ListedPerson) -> bool:
+        """Return whether the chain has revoked a person's listed role, or has it without the glass."""
+        if (held := await self._held(did, employee.role)) is None:
+            return False
+        return held.revoked is not None or (employee.emergency is not None and not may_break_glass(held))
 
     def groups(self, employee: ListedPerson) -> tuple[Group, ...]:
         """Return the groups that a person's credential should have."""

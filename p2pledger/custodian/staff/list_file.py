@@ -143,7 +143,7 @@ class StaffListReader:
                 if str(error) != self._reported:
                     self._reported = str(error)
                     log.error("staff_list_unusable", reason=str(error))
-                if (fallback := self._fallback(path, tables, now_ms)) is None:
+                if (fallback := self._fallback(tables, now_ms)) is None:
                     raise Unavailable(f"the staff list {path.name} is unusable; the log says why") from error
                 return fallback
 
@@ -195,15 +195,20 @@ class StaffListReader:
         tables.put(TABLE, {_TEXT: text, _RULES: files.rules, _UNUSABLE_SINCE: b""})
         self._saved, self._reported = files, None
 
-    def _fallback(self, path: Path, tables: Tables, now_ms: int) -> StaffList | None:
-        rows = tables.get_many(TABLE, (_TEXT, _RULES, _UNUSABLE_SINCE))
-        since, rules = rows.get(_UNUSABLE_SINCE), rows.get(_RULES, b"")
+    def _fallback(self, tables: Tables, now_ms: int) -> StaffList | None:
+        since = tables.get(TABLE, _UNUSABLE_SINCE)
         if not since and not tables.is_on_copy:
             tables.put(TABLE, {_UNUSABLE_SINCE: str(now_ms).encode()})
-        if _TEXT not in rows or (since and now_ms - int(since) >= FALLBACK_MS):
+        return None if since and now_ms - int(since) >= FALLBACK_MS else self.last_usable(tables)
+
+    def last_usable(self, tables: Tables) -> StaffList | None:
+        """Return the list that the database has saved, however old it is, or None if there is none."""
+        rows = tables.get_many(TABLE, (_TEXT, _RULES))
+        if _TEXT not in rows:
             return None
+        rules = rows.get(_RULES, b"")
         with suppress(InvalidInput):  # An earlier release may have saved a list that this one does not understand.
-            listed = _parsed(rows[_TEXT], rules, str(path)) if rows[_TEXT] else _NOBODY
+            listed = _parsed(rows[_TEXT], rules, _LIST_FILE) if rows[_TEXT] else _NOBODY
             return None if listed.unusable else self._with_pushed(listed, rules, self.pushed(tables))
         return None
 

@@ -20,6 +20,7 @@ from p2pledger.custodian.staff.credentials import StaffCredentials
 from p2pledger.custodian.staff.identity_rows import DEVICES, SHIFT_MS, StaffDevice
 from p2pledger.custodian.staff.registration import CHECK_EVERY_S
 from p2pledger.custodian.staff.staff_list import ListedPerson
+from p2pledger.custodian.staff.withdrawn_rights import require_not_withdrawn
 from p2pledger.health import state_keys
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.identity.stolen_keys import KeyRevoke
@@ -198,6 +199,7 @@ class StaffDevices:
 
     async def _update_credential(self, device: StaffDevice, employee: ListedPerson) -> None:
         credentials = StaffCredentials(self._employer.ledger, self._employer.wallet().custodian)
+        await require_not_withdrawn(self._employer.tables, credentials, device.did, employee)
         if device.state == "shift":  # The chain ends the shift even if this server is down by then.
             ends_ms = device.asked_ms + SHIFT_MS
             employee = dataclasses.replace(employee, until_ms=min(ends_ms, employee.until_ms or ends_ms))

@@ -1,0 +1,140 @@
+"""Keep a restored staff list from giving back a role, or the right to break the glass, that the chain has withdrawn.
+
+The chain normally follows the list, but after a restore the chain is the newer of the two. So an entry that it has
+overtaken is corrected for as long as the list has that entry, or until the operator accepts the losses of the restore.
+"""
+
+import secrets
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import trio
+from msgspec import structs
+
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
+from p2pledger.custodian.staff.account_rows import REVISION
+from p2pledger.custodian.staff.credentials import BACKDATE_MS, StaffCredentials, may_break_glass
+from p2pledger.custodian.staff.identity_rows import OUTDATED, STAFF, devices_of, enrolment_of, registered_subjects
+from p2pledger.custodian.staff.list_rows import folded_subject
+from p2pledger.custodian.staff.staff_list import ListedPerson, StaffList
+from p2pledger.health.identity.credentials import Credential
+from p2pledger.health.identity.directory import Identity
+from p2pledger.health.identity.personal_groups import personal_among
+from p2pledger.health.vocabulary import Role
+from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.service.database.restores import BackupMark
+
+_TABLE = "withdrawn staff rights"
+
+
+class WithdrawnRights(Record, frozen=True):
+    """What the chain has changed about one person since the backup."""
+
+    listed_role: Role
+    """The role in the restored list."""
+    role: Role
+    """The role that counts instead. It is the same if only the glass was withdrawn."""
+    may_break_glass: bool
+
+    def applied_to(self, listed: ListedPerson) -> ListedPerson:
+        """Return a contract without what was withdrawn. One with another role is newer than the restored list."""
+        if listed.role != self.listed_role:
+            return listed
+        return replace(listed, role=self.role, emergency=listed.emergency if self.may_break_glass else None)
+
+
+def corrected(rows: Rows, contracts: Mapping[str, ListedPerson | None]) -> dict[str, ListedPerson | None]:
+    """Return these accounts' contracts without the rights that the chain has withdrawn."""
+    names = {subject: folded_subject(subject).encode() for subject in contracts}
+    stored, found = rows.get_many(_TABLE, names.values()), dict(contracts)
+    for subject, contract in contracts.items():
+        if contract is not None and (data := stored.get(names[subject])) is not None:
+            found[subject] = decode(WithdrawnRights, data, ROW_BYTES_MAX).applied_to(contract)
+    return found
+
+
+def overruled_subjects(rows: Rows, staff: StaffList, now_ms: int) -> list[str]:
+    """Return the accounts to which the list still gives a right that the chain has withdrawn."""
+    listed = {name.decode(): staff.employee(name.decode(), now_ms) for name, _ in rows.all(_TABLE)}
+    return sorted(subject for subject, contract in corrected(rows, listed).items() if contract != listed[subject])
+
+
+def trust_list(rows: Rows) -> None:
+    """Let the staff list decide about everybody again."""
+    if names := [name for name, _ in rows.all(_TABLE)]:
+        rows.delete(_TABLE, names)
+        rows.put(REVISION, {b"": secrets.token_bytes(16)})
+
+
+async def require_not_withdrawn(
+    tables: Tables, credentials: StaffCredentials, did: bytes, listed: ListedPerson
+) -> None:
+    """Raise Rejected(E_ROLE) rather than give a right back before a restored database is compared with the chain."""
+
+    def is_uncompared() -> bool:
+        with tables.reading() as rows:
+            return rows.backup_mark() is not None
+
+    if await credentials.is_withdrawn(did, listed) and await trio.to_thread.run_sync(is_uncompared):
+        raise Rejected(Code.E_ROLE, "the chain has withdrawn a right that the restored staff list gives this person")
+
+
+@dataclass(frozen=True, slots=True)
+class StaffOnChain:
+    """An organisation's staff identities by did, and all their credentials."""
+
+    identities: Mapping[bytes, Identity]
+    credentials: Sequence[Credential]
+
+    def note_withdrawn(self, rows: Rows, staff: StaffList, since: BackupMark, now_ms: int) -> None:
+        """Store what the chain has withdrawn since a backup from those to whom the restored list still gives it."""
+        found = dict[bytes, bytes]()
+        for subject, held in self._by_account(rows):
+            self._correct_enrolment(rows, subject, held)
+            listed = staff.employee(subject, now_ms)
+            if listed is not None and (rights := self._withdrawn(listed, held, since)) is not None:
+                found[folded_subject(subject).encode()] = encode(rights)
+        if found:
+            rows.put(_TABLE, found)
+            rows.put(REVISION, {b"": secrets.token_bytes(16)})
+
+    def _by_account(self, rows: Rows) -> Iterator[tuple[str, list[Credential]]]:
+        """Yield each account's credentials, including those of identities that the database has lost."""
+        by_holder = defaultdict[bytes, list[Credential]](list)
+        for one in self.credentials:
+            for holder in (one.subject, *_personal_groups([one])):
+                by_holder[holder].append(one)
+        for subject in registered_subjects(rows):
+            dids = [one.did for one in devices_of(rows, subject)]
+            dids += [enrolled.did] if (enrolled := enrolment_of(rows, subject)) else []
+            own = [held for did in dids for held in by_holder[did]]
+            yield subject, [*own, *(held for group in _personal_groups(own) for held in by_holder[group])]
+
+    def _withdrawn(self, listed: ListedPerson, held: Sequence[Credential], since: BackupMark) -> WithdrawnRights | None:
+        newest = self._newest(held)
+        if newest is None or newest.valid_from_ms + BACKDATE_MS < since.time_ms:
+            return None
+        has_lost_role = any(one.role == listed.role and self._end(one) > since.height for one in held)
+        rights = WithdrawnRights(listed.role, newest.role if has_lost_role else listed.role, may_break_glass(newest))
+        return None if rights.applied_to(listed) == listed else rights
+
+    def _correct_enrolment(self, rows: Rows, subject: str, held: Sequence[Credential]) -> None:
+        """Store the role that the chain has now, because that is the one to revoke at the next change."""
+        if (person := enrolment_of(rows, subject)) is not None:
+            newest = self._newest(one for one in held if one.subject == person.did)
+            if newest is not None and newest.role != person.role:
+                current = structs.replace(person, role=newest.role, emergency=OUTDATED)
+                rows.put(STAFF, {subject.encode(): encode(current)})
+
+    def _newest(self, held: Iterable[Credential]) -> Credential | None:
+        return max((one for one in held if not self._end(one)), key=lambda one: one.valid_from_ms, default=None)
+
+    def _end(self, held: Credential) -> int:
+        """Return the height at which a credential or its device's key was revoked, or 0."""
+        return held.revoked or self.identities[held.subject].revoked or 0
+
+
+def _personal_groups(held: Iterable[Credential]) -> set[bytes]:
+    return {found for one in held for found in personal_among((x.handle for x in one.groups), one.organisation)}
