@@ -26,13 +26,14 @@ from p2pledger.custodian.backup.restore_comparison import (
 from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.daemon import accepted_as_lost, committed_batches, own_store
+from p2pledger.custodian.emergency.old_folder import CAPSULES
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.patients.enrolment_hold import merged_among, missing_patients
 from p2pledger.custodian.patients.index import NAMES, IndexRows, Person
 from p2pledger.custodian.patients.index import TABLE as PEOPLE
 from p2pledger.custodian.reads.lost_records import RESTORES
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
-from p2pledger.custodian.staff.identity_rows import Enrolled
+from p2pledger.custodian.staff.identity_rows import DEVICES, Enrolled
 from p2pledger.custodian.staff.list_file import StaffListReader, read_staff_file
 from p2pledger.custodian.staff.registration import TABLE as STAFF
 from p2pledger.custodian.staff.staff_list import StaffList
@@ -195,8 +196,26 @@ def _lost_patients(home: Home, tables: Tables) -> Iterator[Loss]:
             )
         if merged := len(merged_among(tables, missing)):
             what += f". {merged} of them belong to merged charts, which are shown without their records"
-        is_in_use = bool(home.config.vault.gateways or home.config.adt.systems or tables.count(NAMES))
-        yield Loss(what, PATIENTS.remedy, is_in_use, [one.pid.hex() for one in missing])
+        yield Loss(what, PATIENTS.remedy, _is_table_in_use(home, tables), [one.pid.hex() for one in missing])
+
+
+def _is_table_in_use(home: Home, tables: Tables) -> bool:
+    return bool(home.config.vault.gateways or home.config.adt.systems or tables.count(NAMES))
+
+
+def _unverifiable(home: Home, tables: Tables) -> list[str]:
+    """Describe what may be out of date and harm a patient, although the chain cannot show it."""
+    dangers = []
+    if _is_table_in_use(home, tables):
+        dangers.append(
+            "the label tables and the list of withheld records may be older, which shows records that patients have "
+            "restricted"
+        )
+    if tables.count(STAFF) or tables.count(DEVICES):
+        dangers.append("the staff list may let in people who have left or changed their role")
+    if notes := tables.count(CAPSULES):
+        dangers.append(f"patients may have replaced their emergency notes, of which it has {notes}")
+    return dangers
 
 
 def note_import(tables: Tables, pids: Iterable[bytes]) -> None:
@@ -326,6 +345,7 @@ async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) ->
             return health
         losses = await trio.to_thread.run_sync(counted_losses, home, tables, now_ms, abandon_on_cancel=True)
         restores = await trio.to_thread.run_sync(open_restores, tables, abandon_on_cancel=True)
+        dangers = await trio.to_thread.run_sync(_unverifiable, home, tables, abandon_on_cancel=True) if restores else []
     except (P2PLedgerError, trio.TooSlowError, OSError) as error:
         health.fail(f"its patients cannot be compared with the chain: {error}", _LATER)
         return health
@@ -339,11 +359,12 @@ async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) ->
             f"if a replica or a backup turns up, restore them and delete {home.layout.lost_batches}",
         )
     if restores:
-        health.note(
-            f"a restore has lost what it stored {period_of(restores)}, such as access details and changes to the "
-            "staff list",
-            f"go through 'p2pledger member losses', and then run {_ACCEPT}",
-        )
+        lost = f"a restore has lost what it stored {period_of(restores)}"
+        remedy = f"go through 'p2pledger member losses', and then run {_ACCEPT}"
+        if dangers:
+            health.fail(f"{lost}: {'; '.join(dangers)}", remedy)
+        else:
+            health.note(f"{lost}, such as access details and changes to the staff list", remedy)
     return health
 
 

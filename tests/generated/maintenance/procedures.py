@@ -427,6 +427,8 @@ def follow_advice(world, member, findings):
         back_up_when_complete(world, member)
         copy = shutil.copytree(member.backups, world.new_name("off-site"))
         member.succeed("member", "drill", copy, "--keys", _keys(member.backups))
+    elif "go through 'p2pledger member losses'" in advice and member.run("member", "losses").status == 0:
+        member.succeed("member", "losses", "--accept")  # Only with nothing urgent left, so no record is given up.
     else:
         return False
     return True

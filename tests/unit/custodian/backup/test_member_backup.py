@@ -17,14 +17,17 @@ from p2pledger.custodian.backup.restore_losses import check_restore, tables_of
 from p2pledger.custodian.backup.vault import Backups
 from p2pledger.custodian.checks.copies import check_backup_keys, check_last_backup
 from p2pledger.custodian.daemon import own_store
+from p2pledger.custodian.emergency.old_folder import CAPSULES
 from p2pledger.custodian.home_state import home_state, stored_height
 from p2pledger.custodian.ingest.seal import prepare_bundle
 from p2pledger.custodian.patients.index import PeopleTable, Person
+from p2pledger.custodian.staff.identity_rows import DEVICES
 from p2pledger.health.identity.membership import OrganisationKeyRotate
 from p2pledger.home.home import Home
 from p2pledger.node.home.backup_mark import BackupMark
 from p2pledger.node.home.stores import check_stores
 from p2pledger.node.storage.sign_floor import SignFloor
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ConfigError, StoreError
 from p2pledger.records.vault import Vault
@@ -315,6 +318,14 @@ def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
         Comparison(tables_of(restored), home.card.organisation, home.founding.chain, state).run(BackupMark(99, 2**42))
     health = trio.run(check_restore, restored, None, 0)
     assert "stays open under its old pid" in health.findings[0].reason
+    assert "label tables" in health.findings[-1].reason and "emergency notes" not in health.findings[-1].reason
+    for table, row in ((CAPSULES, bytes(16)), (DEVICES, b"dr-weber")):
+        tables_of(restored).put(table, {row: encode(())})
+    reason = trio.run(check_restore, restored, None, 0).findings[-1].reason
+    assert "emergency notes, of which it has 1" in reason and "changed their role" in reason
+    run("member", "losses", "--accept", "--home", new, expect=1)
+    (finding,) = trio.run(check_restore, restored, None, 0).findings
+    assert "identifier table lacks" in finding.reason
 
     for file in ("verdict.json", "home/office.db"):  # as release 0.3.0 has left it
         (backups / name / file).unlink()
