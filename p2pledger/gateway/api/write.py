@@ -27,6 +27,7 @@ from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.requests import unsupported, valid_id
+from p2pledger.gateway.writes.bundle_labels import with_bundle_labels
 from p2pledger.gateway.writes.documents import NEEDS_DOCUMENT, received_file, submission
 from p2pledger.gateway.writes.feeds import Feeds
 from p2pledger.gateway.writes.label_warnings import LabelWarnings
@@ -155,12 +156,15 @@ class WriteRoutes:
         upload = await receive_resource(
             request, self.file_space, may_have_files=query.caller.scopes.cover("Binary", "c")
         )
-        if kind_of(upload.data) == "batch":
+        kind, data = kind_of(upload.data), upload.data
+        if b'"security"' in data or b'"tag"' in data:
+            data = await trio.to_thread.run_sync(lambda: with_bundle_labels(upload.data, self.warnings.tables()))
+        if kind == "batch":
             if upload.long_files:
                 raise RequestError(TOO_LARGE_FOR_A_BATCH)
-            return batch_reply(await self.batches.answer(request, SentBundle.parse(upload.data).entry))
+            return batch_reply(await self.batches.answer(request, SentBundle.parse(data).entry))
         bases = [*filter(None, (self.reads.urls.base, self.reads.urls.upstream, self.reads.directory.people))]
-        sent = await submission(upload.data, upload.long_files, upload.scratch, bases)
+        sent = await submission(data, upload.long_files, upload.scratch, bases)
         entries, writes = split_transaction(with_temporary_ids(sent.data))
         if writes is not None:
             await self._require_writer(query)

@@ -12,7 +12,7 @@ import trio
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.gateway.files.binary import NO_FILES, Files
-from p2pledger.health.fhir.code_tables import judge, tag_labels
+from p2pledger.health.fhir.code_tables import CodeTable, judge, tag_labels
 from p2pledger.health.fhir.file_contents import findings_in
 from p2pledger.health.fhir.resources import objects_in
 from p2pledger.health.fhir.sensitivity import has_only_unknown_labels
@@ -33,11 +33,15 @@ class LabelWarnings:
             return []
         return await trio.to_thread.run_sync(lambda: [one for one in places if self._is_hidden(sent[one], files)])
 
-    def _is_hidden(self, data: bytes, files: Files) -> bool:
+    def tables(self) -> Sequence[CodeTable]:
+        """Return the hospital's label tables, or the built-in ones while those are unusable."""
         try:
-            tables = self.policy().tables
+            return self.policy().tables
         except Unavailable:
-            tables = LabellingPolicy().tables
+            return LabellingPolicy().tables
+
+    def _is_hidden(self, data: bytes, files: Files) -> bool:
+        tables = self.tables()
         try:
             parts = [*_parts(data, files)]
             is_unknown = has_only_unknown_labels({"contained": parts}, tag_labels(tables))
