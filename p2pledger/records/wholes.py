@@ -1,7 +1,7 @@
-"""Describe the excluded visits and records that a record belongs to (`fhir.belonging`), for the hospital's judge.
+"""Describe the excluded visits, records and classes that a record belongs to, for the hospital's judge.
 
-A Merkle leaf has room for one visit, and cannot know of a report that arrives later. The chain is told only about the
-record itself, and the hospital tests the patient's restrictions against its wholes as well.
+A Merkle leaf has room for one visit and one class, and cannot know of a report that arrives later. The chain is told
+only about the record itself, and the hospital tests the patient's restrictions against its wholes as well.
 """
 
 from collections.abc import Collection, Iterable
@@ -24,6 +24,8 @@ class Whole(Value, frozen=True):
     """Whether the record merely might belong to them."""
     is_corrected: bool = False
     """Whether that doubt comes from a correction (`fhir.correction_tags`), so that no further update may resolve it."""
+    classes: frozenset[bytes] = frozenset()
+    """If given, the whole is a class (`compartments.further_classes`), and `compartments` are the record's in it."""
 
     @staticmethod
     def excluded_by(consents: Iterable[Consent]) -> "Whole":
@@ -58,6 +60,17 @@ def denied_scopes(consents: Iterable[Consent]) -> list[ConsentGrant | PolicyExce
     return scopes
 
 
+def denied_classes(consents: Iterable[Consent]) -> frozenset[bytes]:
+    """Return the handles of the classes and compartments that consents deny to any reader."""
+    return frozenset(x for one in denied_scopes(consents) for x in (*(one.classes or ()), *(one.compartments or ())))
+
+
+def class_among(denied: Collection[bytes], handle: bytes, compartments: Collection[bytes]) -> set[Whole]:
+    """Return a whole for the class with these handles, if any of them is denied."""
+    is_denied = any(one in denied for one in (handle, *compartments))
+    return {Whole(compartments=frozenset(compartments), classes=frozenset([handle]))} if is_denied else set()
+
+
 def restricts_by_origin(consents: Iterable[Consent]) -> bool:
     """Return whether consents deny a visit, a record, an author, a period or a class, which an update could leave."""
     scopes = denied_scopes(consents)
@@ -67,9 +80,10 @@ def restricts_by_origin(consents: Iterable[Consent]) -> bool:
 def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], handles: Collection[bytes]) -> Restricted:
     """Return how consents cover a record, given its wholes and the handles of its authors, class and compartment."""
     scopes, certain = denied_scopes(consents), [one for one in wholes if one.is_corrected or not one.is_in_doubt]
+    handles = {*handles, *(x for one in certain if one.classes for x in (*one.classes, *one.compartments))}
     return Restricted(
         by_visit=any(one.encounters for one in certain),
-        by_record=any(one.records or one.compartments for one in certain),
+        by_record=any(one.records or (one.compartments and not one.classes) for one in certain),
         by_author=any(handle in handles for one in scopes for handle in one.authors),
         by_class=any(x in handles for one in scopes for x in (*(one.classes or ()), *(one.compartments or ()))),
         periods={one.months for one in scopes if one.months},
@@ -82,5 +96,6 @@ def with_wholes(request: AccessRequest, wholes: Collection[Whole]) -> AccessRequ
         request,
         encounters=request.encounters and (*request.encounters, *(x for one in wholes for x in one.encounters)),
         records=request.records and (*request.records, *(x for one in wholes for x in one.records)),
+        classes=request.classes and (*request.classes, *(x for one in wholes for x in one.classes)),
         compartments=(*request.compartments, *(x for one in wholes for x in one.compartments)),
     )

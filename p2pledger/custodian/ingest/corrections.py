@@ -17,6 +17,7 @@ from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
 from p2pledger.custodian.ingest.spool import LazySequence
 from p2pledger.custodian.reads.chart_wholes import ChartWholes, Wholes
+from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT
 from p2pledger.health.fhir.editing import editable, parsed, with_links
 from p2pledger.health.fhir.kept_protection import Restricted, keep_restrictions
@@ -26,7 +27,7 @@ from p2pledger.health.records.commitments import AUTHORS_MAX, FHIR_JSON
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import ManifestEntry, encounter_name
 from p2pledger.records.vault import Vault
-from p2pledger.records.wholes import Whole, restricted, restricts_by_origin
+from p2pledger.records.wholes import restricted, restricts_by_origin
 
 
 def restrictions_on(held: Stored, context: IngestContext, wholes: Wholes, kept: Collection[str] = ()) -> Restricted:
@@ -63,12 +64,12 @@ class Corrections:
         consents = self.context.consents.get(self.pid, ())
         if not restricts_by_origin(consents):
             return items
-        excluded, changed = Whole.excluded_by(consents), dict[int, ExtractedResource]()
-        wholes: Wholes | None = None if excluded else {}
+        handles, changed = RelatedClasses.at_custodian(self.context.custodian, self.pid), dict[int, ExtractedResource]()
+        wholes: Wholes | None = None
         for place, item in enumerate(items):
             for held in self.comparison.corrected_by(item):
                 if wholes is None:  # This decrypts the chart, so it waits for the first correction.
-                    wholes = ChartWholes(self.vault, can_decrypt=True).of(self.pid, excluded)
+                    wholes = ChartWholes(self.vault, can_decrypt=True).under(self.pid, consents, handles)
                 if (new := self._corrected(changed.get(place, item), held, origins, wholes)) is not None:
                     changed[place] = new
                     origins.add(new.resource, new.full_url)

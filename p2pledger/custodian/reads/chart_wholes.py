@@ -1,18 +1,22 @@
 """Find the records in a vault that belong to an excluded visit or record, by links that their leaves cannot express.
 
 The rules are in `fhir.belonging`. A manifest has no references, so the records are decrypted and their links cached.
-Nothing is opened for a patient who has excluded no visit and no record.
+Nothing is opened for a patient who has excluded no visit, no record and no class of results.
 """
 
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache, partial
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from cachetools import LRUCache
 
+from p2pledger.custodian.reads.related_classes import RelatedClasses
+from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part
+from p2pledger.health.fhir.compartments import RESULT_TYPES
 from p2pledger.health.fhir.editing import parsed
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
@@ -23,7 +27,7 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry, copies_of, encounter_name
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
-from p2pledger.records.wholes import Whole
+from p2pledger.records.wholes import Whole, denied_classes
 
 _RECORDS_MAX = 100_000
 """How many records' links are cached, at about a kilobyte each."""
@@ -54,34 +58,67 @@ class ChartWholes:
         """A failover replica cannot decrypt, and withholds whatever might be a part of something excluded."""
         self._vault, self._can_decrypt, self._lock = vault, can_decrypt, threading.Lock()
         self._ties = LRUCache[bytes, RecordTies](_RECORDS_MAX)
-        self._charts = LRUCache[bytes, tuple[object, Wholes]](_CHARTS_MAX)
+        self._charts = LRUCache[Hashable, tuple[object, Wholes]](_CHARTS_MAX)
         self._turns: WeakValueDictionary[bytes, threading.Lock] = WeakValueDictionary()
         """The readers of one chart take turns, so that it is decrypted once."""
 
+    def under(self, pid: bytes, consents: Sequence[Consent], handles: RelatedClasses | None) -> Wholes:
+        """Return what `of` does for all that consents exclude, with the classes if there are `handles` for them."""
+        excluded, denied = Whole.excluded_by(consents), denied_classes(consents)
+        found = self.of(pid, excluded) if excluded else {}
+        if handles is None or not denied:
+            return found
+        by_class = self._cached(("classes", pid), [pid], denied, partial(self._by_class, pid, handles, denied))
+        return {**found, **{ref: found.get(ref, frozenset()) | wholes for ref, wholes in by_class.items()}}
+
     def of(self, pid: bytes, excluded: Whole) -> Wholes:
         """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
-        with self._lock:
-            turn = self._turns.setdefault(pid, threading.Lock())
-        with turn:
-            return self._follow(pid, excluded)
+        return self._cached(pid, [pid], excluded, partial(self._follow, pid, excluded))
 
-    def _follow(self, pid: bytes, excluded: Whole) -> Wholes:
-        version = excluded, self._vault.chart_version(pid)
+    def _cached(
+        self, key: Hashable, pids: Sequence[bytes], asked: object, find: Callable[[], tuple[Wholes, Sequence[_Stored]]]
+    ) -> Wholes:
+        """Return what `find` works out, or its last result if neither the question nor these charts have changed."""
         with self._lock:
-            known = self._charts.get(pid)
-        if known is not None and known[0] == version:
-            return known[1]
+            turn = self._turns.setdefault(pids[0], threading.Lock())
+        with turn:
+            version = asked, [*map(self._vault.chart_version, pids)]
+            with self._lock:
+                known = self._charts.get(key)
+            if known is not None and known[0] == version:
+                return known[1]
+            found, stored = find()
+            if not self._can_decrypt or all(one.is_readable for one in stored):  # A damaged record may be repaired.
+                with self._lock:
+                    self._charts[key] = version, found
+            return found
+
+    def _follow(self, pid: bytes, excluded: Whole) -> tuple[Wholes, Sequence[_Stored]]:
         manifests = [*self._vault.chart(pid)]
         stored = [one for manifest in manifests for one in self._stored(manifest)]
-        found = _wholes(stored, manifests, excluded)
-        if not self._can_decrypt or all(one.is_readable for one in stored):  # A damaged record may be repaired.
-            with self._lock:
-                self._charts[pid] = version, found
-        return found
+        return _wholes(stored, manifests, excluded), stored
 
-    def _stored(self, manifest: Manifest) -> Iterator[_Stored]:
+    def _by_class(
+        self, pid: bytes, handles: RelatedClasses, denied: Collection[bytes]
+    ) -> tuple[Wholes, Sequence[_Stored]]:
+        """Find the denied classes that each result has beside its own. One that cannot be decrypted may have any."""
+        by_labels = cache(partial(handles.denied_results, denied))
+
+        def may_be_denied(entry: ManifestEntry) -> bool:
+            return entry.resource_type in RESULT_TYPES and bool(by_labels(entry.labels).keys() - {entry.resource_class})
+
+        def wholes_of(one: _Stored) -> frozenset[Whole]:
+            classes = by_labels(one.entry.labels)
+            if one.is_readable:
+                return frozenset(whole for name in one.ties.classes for whole in classes.get(name, ()))
+            return frozenset(whole.in_doubt() for wholes in classes.values() for whole in wholes)
+
+        stored = [one for manifest in self._vault.chart(pid) for one in self._stored(manifest, may_be_denied)]
+        return {one.ref: wholes for one in stored if (wholes := wholes_of(one))}, stored
+
+    def _stored(self, manifest: Manifest, is_wanted: Callable[[ManifestEntry], bool] = bool) -> Iterator[_Stored]:
         addresses = manifest.links
-        for entry in (one for one in manifest.entries if one.original is None):
+        for entry in (one for one in manifest.entries if one.original is None and is_wanted(one)):
             with self._lock:
                 ties = self._ties.get(entry.object)
             if ties is None and (ties := self._read(manifest, entry, addresses.get(entry.index, {}))) is not None:

@@ -17,7 +17,7 @@ from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.records.manifest import ManifestEntry
 from p2pledger.records.vault import Vault
-from p2pledger.records.wholes import Whole
+from p2pledger.records.wholes import restricts_by_origin
 from p2pledger.wallet.keyring import Custodian
 
 
@@ -38,17 +38,18 @@ class RecordSafeguards:
         pid = judge.held.pid
         if judge.who.reader is None or purpose == "BTG":
             return RecordSafeguards(pid)
-        terms = [one.terms for one in with_exclusions(judge.held) if one.revoked is None]
+        consents = with_exclusions(judge.held)
+        terms = [one.terms for one in consents if one.revoked is None]
         scopes: list[ConsentGrant | PolicyException] = [*terms, *(part for one in terms for part in one.exceptions)]
         is_limited = any(one.classes is not None or one.compartments is not None for one in scopes)
-        excluded = Whole.excluded_by(with_exclusions(judge.held))
-        wholes = await trio.to_thread.run_sync(links.of, pid, excluded) if excluded else {}
         if not is_limited:
             classes = None
         elif custodian is None:
             classes = await trio.to_thread.run_sync(RelatedClasses.at_replica, vault, pid, scopes)
         else:
             classes = RelatedClasses.at_custodian(custodian, pid)
+        has_wholes = restricts_by_origin(consents)
+        wholes = await trio.to_thread.run_sync(links.under, pid, consents, classes) if has_wholes else {}
         return RecordSafeguards(pid, classes, wholes)
 
     @property

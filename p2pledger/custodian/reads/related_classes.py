@@ -4,16 +4,17 @@ Only the custodian's secret derives a handle. A failover replica takes them from
 have those of every class in the chart.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.health.consent.contracts import ConsentGrant, PolicyException
-from p2pledger.health.fhir.compartments import RELATED_CLASSES
+from p2pledger.health.fhir.compartments import RELATED_CLASSES, RESULT_CLASSES
 from p2pledger.records.manifest import ManifestEntry
 from p2pledger.records.vault import Vault
+from p2pledger.records.wholes import Whole, class_among
 from p2pledger.wallet.keyring import Custodian
 
 _UNNAMED = bytes(16)
@@ -55,8 +56,17 @@ class RelatedClasses:
             return Related()
         classes = [self.handle("class", one) for one in names]
         possible = (_UNNAMED, *self.unidentified) if None in classes else ()
-        spellings = {entry.labels, tuple(sorted(label.upper() for label in entry.labels))}
-        compartments = (
-            self.handle("compartment", compartment_name(one, labels)) for one in names for labels in spellings
-        )
-        return Related((*filter(None, classes), *possible), tuple(filter(None, compartments)))
+        compartments = (one for name in names for one in self._compartments(name, entry.labels))
+        return Related((*filter(None, classes), *possible), tuple(compartments))
+
+    def denied_results(self, denied: Collection[bytes], labels: tuple[str, ...]) -> dict[str, set[Whole]]:
+        """Return by name the classes of results that are denied, for a record with these labels."""
+        found = {
+            name: class_among(denied, self.handle("class", name) or _UNNAMED, self._compartments(name, labels))
+            for name in RESULT_CLASSES
+        }
+        return {name: wholes for name, wholes in found.items() if wholes}
+
+    def _compartments(self, name: str, labels: tuple[str, ...]) -> list[bytes]:
+        spellings = {labels, tuple(sorted(label.upper() for label in labels))}
+        return [*filter(None, (self.handle("compartment", compartment_name(name, one)) for one in spellings))]

@@ -10,6 +10,7 @@ from p2pledger.custodian.ingest.chart_labels import ChartLabeller, Stored
 from p2pledger.custodian.ingest.corrections import restrictions_on
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.health.fhir.editing import editable, edited, with_links
 from p2pledger.health.fhir.kept_inheritance import (
     dropped_parts,
@@ -33,7 +34,7 @@ from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_ha
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.manifest import label_handle
 from p2pledger.records.version_history import Lineage, last_versions
-from p2pledger.records.wholes import Whole, restricts_by_origin
+from p2pledger.records.wholes import restricts_by_origin
 from p2pledger.records.wire.custodian_wire import BAD_PATCH, PatchRecord
 
 NextVersion = tuple[RecordRef, bytes | None]
@@ -182,9 +183,11 @@ class NextVersions:
 
     def _finished(self, held: Stored, stored: dict[str, Any], new: dict[str, Any]) -> NextVersion:
         (manifest, entry), consents = held, self.context.consents[self.pid]
-        earlier, excluded = manifest.ref(entry.index), Whole.excluded_by(consents)
+        earlier = manifest.ref(entry.index)
         if restricts_by_origin(consents):
-            wholes = self.wholes.of(self.pid, excluded) if excluded else {}
+            wholes = self.wholes.under(
+                self.pid, consents, RelatedClasses.at_custodian(self.context.custodian, self.pid)
+            )
             keep_restrictions(stored, new, restrictions_on(held, self.context, wholes))
         is_repeat = is_same_content(stored, new) and not self.lost_after(earlier)
         return earlier, None if is_repeat else msgspec.json.encode(new)

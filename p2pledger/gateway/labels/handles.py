@@ -25,7 +25,7 @@ from p2pledger.health.consent.contracts import Consent, PolicyException
 from p2pledger.health.consent.record_versions import explained
 from p2pledger.health.fhir.belonging import ChartGraph
 from p2pledger.health.fhir.clinical_dates import months_of
-from p2pledger.health.fhir.compartments import CLASSES, RELATED_CLASSES, ResourceClass, class_of
+from p2pledger.health.fhir.compartments import CLASSES, RELATED_CLASSES, ResourceClass, class_of, further_classes
 from p2pledger.health.fhir.origins import IN_THE_NAME_OF, NO_ENCOUNTER, UNKNOWN, OriginResolver
 from p2pledger.health.fhir.sensitivity import Label
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -37,7 +37,7 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.consent_names import upstream_ref
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
-from p2pledger.records.wholes import Whole
+from p2pledger.records.wholes import Whole, class_among, denied_classes
 from p2pledger.records.wire.custodian_wire import HANDLE_NAME_MAX, HandleKind
 
 _CHARTS_MAX = 4_096
@@ -102,6 +102,7 @@ class CompartmentHandles:
             _denials(consents),
             origins,
             limits_classes(consents),
+            denied_classes(consents),
             named,
             self._tells_reasons(),
             around,
@@ -187,7 +188,8 @@ class CompartmentHandles:
 
     def _plain_builder(self, pid: bytes, consents: Sequence[Consent]) -> "_EntryBuilder":
         handles, denials, is_limited = self._handles(pid), _denials(consents), limits_classes(consents)
-        return _EntryBuilder(handles, set(), (), (), denials, None, is_limited, _NOTHING_NAMED, self._tells_reasons())
+        denied, tells_reasons = denied_classes(consents), self._tells_reasons()
+        return _EntryBuilder(handles, set(), (), (), denials, None, is_limited, denied, _NOTHING_NAMED, tells_reasons)
 
     def _handles(self, pid: bytes) -> dict[HandleName, bytes]:
         return self._charts.setdefault(pid, {})
@@ -263,6 +265,7 @@ class _EntryBuilder(Value, frozen=True):
     origins: Origins | None
     """None for plain consents, which name no author, encounter, record or period."""
     limits_classes: bool
+    denied_classes: Collection[bytes]
     named: NamedByConsents
     tells_reasons: bool
     around: Surroundings | None = None
@@ -286,7 +289,7 @@ class _EntryBuilder(Value, frozen=True):
             return entries
         wholes = around.graph.hidden_with(partial(self._by_name, around), partial(self._by_visit, around))
         return tuple(
-            replace(one, encounter=self._declared_visit(around.graph, place), wholes=frozenset(wholes[place]))
+            replace(one, encounter=self._declared_visit(around.graph, place), wholes=one.wholes | wholes[place])
             for place, one in enumerate(entries)
         )
 
@@ -316,7 +319,13 @@ class _EntryBuilder(Value, frozen=True):
             encounter=None if self.origins is None else self._visit(self.origins.resolver.encounter(item.resource)),
             month=first,
             related_classes=tuple(self.of("class", one) for one in related),
+            wholes=frozenset(self._by_classes(item, labels) if self.denied_classes else ()),
         )
+
+    def _by_classes(self, item: ExtractedResource, labels: Sequence[str]) -> Iterator[Whole]:
+        for name in further_classes(item.resource):
+            compartment = self.of("compartment", compartment_name(name, labels))
+            yield from class_among(self.denied_classes, self.of("class", name), [compartment])
 
     def _label(self, label: str) -> bytes:
         """Return a label's handle. An implied label has one of its own, so that a permission for PSY needs no R."""

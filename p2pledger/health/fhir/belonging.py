@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from p2pledger.health.fhir.code_tables import codings
+from p2pledger.health.fhir.compartments import ResourceClass, further_classes
 from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
 from p2pledger.health.fhir.inheritance import Link, RecordLinks, links, links_in, spread_to_heirs, steps_from_referrer
 from p2pledger.health.fhir.origins import UNKNOWN, visit_references
@@ -37,6 +38,8 @@ class RecordTies:
     """Whether it is on the problem list, and so does not exist only for the visits that list it."""
     is_corrected: bool = False
     """Whether a correction has taken it out of a hidden visit."""
+    classes: frozenset[ResourceClass] = frozenset()
+    """Its `further_classes`."""
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordTies":
@@ -45,11 +48,12 @@ class RecordTies:
         named = (x for one in visit_references(resource) for x in [*links_in(one, "")] or [Link(None, UNKNOWN)])
         visits = [(Tie.VISIT, Link("Encounter", one.name)) for one in named if one.kind in (None, "Encounter")]
         others = [one for link in item.derived(links) for one in _ties(item, link)]
-        others += origin_ties(kind, [link for _, link in others])
+        others += origin_ties(kind, item.derived(links))
         found = dict.fromkeys((*visits, *(one for one in others if not visits or one[0] not in _IN_PLACE_OF_VISIT)))
         is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
         names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
-        return RecordTies(kind, str(resource.get("id")), names, (*found,), is_lasting, is_corrected)
+        classes = further_classes(resource)
+        return RecordTies(kind, str(resource.get("id")), names, (*found,), is_lasting, is_corrected, classes)
 
     def targets(self, *ties: Tie) -> list[Link]:
         """Return the references of these kinds."""

@@ -99,6 +99,14 @@ _OBSERVATIONS: Mapping[str, ResourceClass] = {
     "laboratory": "laboratory",
     "social-history": "social-history",
 }
+RESULT_TYPES = frozenset({"Observation", "DiagnosticReport"})
+RESULT_CLASSES: tuple[ResourceClass, ...] = (*_OBSERVATIONS.values(), "observation")
+"""The types that can have `further_classes`, and the classes that can be among those."""
+_SECTION_SYSTEMS = ("v2-0074", "v2/0074", "2.16.840.1.113883.12.74", "HL70074")
+_LABORATORY_SECTIONS = frozenset(
+    {"BG", "BLB", "CH", "CP", "GE", "HM", "IMM", "MB", "MCB", "MYC", "OSL", "PAR", "PAT", "SP", "SR", "TX", "URN", "VR"}
+)
+"""The parts of a laboratory among HL7 v2's diagnostic service sections, such as chemistry and haematology."""
 
 
 def class_of(resource: Resource) -> ResourceClass:
@@ -110,6 +118,30 @@ def class_of(resource: Resource) -> ResourceClass:
         if system and code in _OBSERVATIONS:
             return _OBSERVATIONS[code]
     return kind
+
+
+def further_classes(resource: Resource) -> frozenset[ResourceClass]:
+    """Return the classes of results that a record belongs to or contains, apart from its own class.
+
+    Stored records and signed consents fix `class_of`, so only restrictions go by these too.
+    """
+    if resource["resourceType"] not in RESULT_TYPES:
+        return frozenset()
+    found = _by_categories(resource)
+    for one in inside if isinstance(inside := resource.get("contained"), list) else ():
+        if isinstance(one, dict) and one.get("resourceType") == "Observation":
+            found |= _by_categories(one) or found or {"observation"}
+    return frozenset(found - {class_of(resource)})
+
+
+def _by_categories(resource: Resource) -> set[ResourceClass]:
+    found = set[ResourceClass]()
+    for system, code in codings(resource.get("category")):
+        if code.upper() == "LAB" or (code in _LABORATORY_SECTIONS and system.endswith(_SECTION_SYSTEMS)):
+            found.add("laboratory")
+        elif code.lower() in _OBSERVATIONS:
+            found.add(_OBSERVATIONS[code.lower()])
+    return found
 
 
 def only_class_of(resource_type: str) -> ResourceClass | None:

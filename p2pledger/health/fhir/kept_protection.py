@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from p2pledger.health.fhir.clinical_dates import months_of
-from p2pledger.health.fhir.compartments import class_of
+from p2pledger.health.fhir.compartments import class_of, further_classes
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
 from p2pledger.health.fhir.inheritance import VISITS, links_in
 from p2pledger.health.fhir.origins import author_references, visit_references
@@ -79,7 +79,7 @@ def _keep_tags(new: dict[str, Any], codes: Iterable[str]) -> None:
 
 
 def _changes_class(stored: Resource, new: Resource) -> bool:
-    return class_of(stored) != class_of(new)
+    return class_of(stored) != class_of(new) or not further_classes(stored) <= further_classes(new)
 
 
 def _changes_visit(stored: Resource, new: Resource) -> bool:

@@ -43,7 +43,16 @@ _REQUESTS = ("ServiceRequest", "MedicationRequest")
 _SERVICES = (*_ORDERED, *_DOSES, "Immunization", "SupplyDelivery")
 _BILLS = ("Claim", "ExplanationOfBenefit")
 _ONLY_VISIT, _VISIT_OR_PART = (Tie.ORDER,), (Tie.ORDER, Tie.SOURCE)
+_WITHOUT_ENCOUNTER = ("Specimen", "Goal", "FamilyMemberHistory", "DeviceUseStatement")
 _ORIGINS = (
+    # Records that are about a visit, and name it in another element than `encounter`
+    _Origin(("DocumentReference",), "context.related", ("Encounter",), _ONLY_VISIT),
+    _Origin(("DocumentManifest",), "related.ref", ("Encounter",), _ONLY_VISIT),
+    _Origin(("Composition",), "event.detail", ("Encounter",), _ONLY_VISIT),
+    _Origin(("Communication", "CommunicationRequest"), "about", ("Encounter",), _ONLY_VISIT),
+    _Origin(("Communication",), "partOf", ("Encounter",), _ONLY_VISIT),
+    _Origin(("Task", "Observation"), "focus", ("Encounter",), _ONLY_VISIT),
+    _Origin(_WITHOUT_ENCOUNTER, "extension.valueReference", ("Encounter",), _ONLY_VISIT),
     # Medicines
     _Origin(("MedicationAdministration",), "request", ("MedicationRequest",)),
     _Origin(("MedicationDispense",), "authorizingPrescription", ("MedicationRequest",)),

@@ -4,7 +4,7 @@ import json
 from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 from unittest.mock import patch
 
 import httpx2
@@ -23,8 +23,10 @@ from tests.support.client.readers import CUSTODIAN
 from tests.support.consents import data, deny, permit
 from tests.support.health.world import DAY_MS, PATIENT, PID
 from tests.unit.gateway.disclosure.test_upstream_consents import grant, to
-from tests.unit.gateway.place import Place, about_ann, observation
+from tests.unit.gateway.place import Place, about_ann, observation, place_in
 from tests.unit.gateway.vaults import ANN, VaultPlace, vault_place
+from tests.unit.gateway.writes.test_feeds import program
+from tests.unit.gateway.writes.test_overlay_write import send
 
 pytestmark = pytest.mark.slow
 
@@ -131,9 +133,15 @@ OF_THE_VISIT = [
     record("DiagnosticReport/scan", encounter=OLD, imagingStudy=[to("ImagingStudy/images")]),
     record("ImagingStudy/images"),
     record("Observation/size", derivedFrom=[to("ImagingStudy/images")]),
+    record("DocumentReference/summary", context={"related": [OLD]}),
+    record("Communication/message", about=[{"identifier": number("19")}]),
+    record("Task/coding", focus=OLD),
+    record("Specimen/swab", extension=[{"url": "urn:example:visit", "valueReference": OLD}]),
 ]
 OTHERS = [
     DOSE_TODAY,
+    record("Communication/reminder", encounter=TODAY, about=[OLD]),
+    record("DocumentReference/scan-of-today", context={"related": [TODAY, {"identifier": number("accession")}]}),
     record("DiagnosticReport/monitoring", encounter=TODAY, result=[to("Observation/liver")]),
     record("Observation/liver", basedOn=[TAMOXIFEN]),
     *map(record, ("Procedure/dressing", "DiagnosticReport/screening")),
@@ -174,6 +182,17 @@ def restrict_part(place: VaultPlace, part: ChartPart) -> None:
         == Code.OK
     )
     ward.chain.tick()
+
+
+def restrict_upstream(place: Place, patient: str, kind: Literal["class", "encounter"], name: str) -> None:
+    keys, now_ms = place.people[patient], place.chain.now_ms
+    handle = partial(place.organisation.custodian.handle, keys.did, kind)
+    part = (
+        ChartPart(classes=(handle(name),))
+        if kind == "class"
+        else ChartPart(encounters=(handle(name), handle("Encounter/?")))
+    )
+    place.submit(keys, Restrict(b"r" * 16, keys.did, "patient", now_ms, now_ms + DAY_MS, parts=(part,)))
 
 
 @each_exclusion
@@ -275,3 +294,52 @@ async def test_a_vault_says_so_too_and_refuses_a_part_that_it_has_not_listed(tmp
         with patch.object(AccessPreview, "_with_related", lambda _, chart: chart):  # As a reader with an index file.
             await place.take(record("Flag/new"))
             assert (await lists()).status_code == 403
+
+
+def category(*codes: str) -> list[dict[str, Any]]:
+    sections, usual = (f"http://terminology.hl7.org/CodeSystem/{x}" for x in ("v2-0074", "observation-category"))
+    return [{"coding": [{"system": sections if one.isupper() else usual, "code": one}]} for one in codes]
+
+
+def with_result(name: str, code: str) -> dict[str, Any]:
+    inside = record("Observation/inside", category=category(code))
+    return record(name, contained=[inside], result=[{"reference": "#inside"}])
+
+
+OF_THE_LABORATORY = [
+    record("Observation/plain", category=category("laboratory")),
+    record("Observation/both", category=category("vital-signs", "laboratory")),
+    record("Observation/v2", category=category("LAB")),
+    record("DiagnosticReport/blood-count", category=category("HM"), conclusion="anaemia"),
+    with_result("DiagnosticReport/containing", "laboratory"),
+]
+NOT_OF_THE_LABORATORY = [
+    record("Observation/pulse", category=category("vital-signs")),
+    record("Observation/unsorted"),
+    record("DiagnosticReport/x-ray", category=category("RAD")),
+    with_result("DiagnosticReport/ecg", "vital-signs"),
+    record("ServiceRequest/order", category=category("laboratory")),
+]
+_WITHOUT_SECOND_CATEGORY = record("Observation/both", category=category("vital-signs"))
+
+
+async def test_a_hidden_class_covers_the_results_that_are_filed_under_another(tmp_path: Path) -> None:
+    async with place_in(tmp_path, rules=4) as place:
+        place.patient("ann", *(x | {"meta": {"versionId": "1"}} for x in (*OF_THE_LABORATORY, *NOT_OF_THE_LABORATORY)))
+        place.consent("ann")
+        restrict_upstream(place, "ann", "class", "laboratory")
+        assert (await send(place, "PUT", "Observation/both", _WITHOUT_SECOND_CATEGORY, **program(place))).is_success
+        answer = await place.get("Patient/ann/$everything?_count=100")
+        assert shown(answer) - {"ann"} == {one["id"] for one in NOT_OF_THE_LABORATORY} and IN_DOUBT not in answer.text
+        assert (await place.get("Observation/v2")).status_code == 404
+
+
+async def test_so_it_does_in_a_vault_and_at_a_replica(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(*OF_THE_LABORATORY, *NOT_OF_THE_LABORATORY)
+        restrict_part(place, ChartPart(classes=(CUSTODIAN.handle(PID, "class", "laboratory"),)))
+        with patch.object(ChartWholes, "_read", return_value=None):
+            assert shown(await place.ask("GET", "Patient/ann/$everything?_count=100")) == {"order"}
+        await place.take(_WITHOUT_SECOND_CATEGORY)
+        answer = await place.ask("GET", "Patient/ann/$everything?_count=100")
+        assert shown(answer) == {one["id"] for one in NOT_OF_THE_LABORATORY} and IN_DOUBT not in answer.text
