@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable
 from msgspec import structs
 
 from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
+from p2pledger.health.consent.denials import Denial
 from p2pledger.health.fhir.kept_protection import Restricted
 from p2pledger.primitives.codec import Value
 
@@ -34,6 +35,14 @@ class Whole(Value, frozen=True):
         records = frozenset(handle for one in scopes for handle in one.records)
         copies = frozenset(handle for one in scopes for handle in one.compartments or () if records)
         return Whole(frozenset(handle for one in scopes for handle in one.encounters), records, copies)
+
+    @staticmethod
+    def denied_by(denials: Iterable[Denial]) -> "Whole":
+        """Return the visits and records that these denials name for their own identity."""
+        parts = [one.part for one in denials if not one.is_merged]
+        records = frozenset(handle for one in parts for handle in one.records)
+        copies = frozenset(handle for one in parts for handle in one.compartments or () if records)
+        return Whole(frozenset(handle for one in parts for handle in one.encounters), records, copies)
 
     def __bool__(self) -> bool:
         return bool(self.encounters or self.records or self.compartments)

@@ -150,12 +150,18 @@ def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None)
 
 
 def _decider(connection: Connection) -> "ErasureDecider":
-    from p2pledger.custodian.erasure.decision import ErasureDecider
+    from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now
     from p2pledger.custodian.erasure.versions import ErasurePlans
 
     vault = vault_of(connection, connection.organisation())
     plans = ErasurePlans(connection.home().layout.erasures, tables_of(connection))
-    return ErasureDecider(vault, plans, lambda sent: submit(connection, *sent), partial(_all_erasures, connection))
+    return ErasureDecider(
+        vault,
+        plans,
+        lambda sent: submit(connection, *sent),
+        partial(_all_erasures, connection),
+        lambda pid: connection.ask(connection.organisation().account, lambda ledger: hidden_now(ledger, pid)),
+    )
 
 
 def _say_next_steps(connection: Connection, erase_id: bytes, further: "Sequence[EraseLetter]") -> None:

@@ -328,9 +328,10 @@ def separate(options: DeskOptions, who: str, other: str) -> None:
     async def work(desk: "PatientDesk") -> None:
         if await desk.would_close_a_chart(*pids):
             say(
-                "warning: this reopens the chart that the merge has closed. If both are hers, tell her first: what "
-                "she has hidden in one chart stays hidden, but staff will see whatever the other says about it, and "
-                "her blocks and objections will hold only in the chart for which she made them"
+                "warning: this reopens the chart that the merge has closed. If both are hers, tell her first: a "
+                "visit or record that she has hidden stays hidden, with what belongs to it in either chart, but staff "
+                "will see whatever else the other says about it. Her other restrictions, blocks and objections will "
+                "hold only in the chart for which she made them, and not for records that were moved out of it"
             )
             if sys.stdin.isatty():
                 click.confirm("Separate them?", abort=True, err=True)

@@ -6,8 +6,13 @@ The custodian erases other versions of the records through requests of its own (
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
-from p2pledger.custodian.erasure.steps import EraseLetter, further_copies, letters_of, parts_of
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.patients import patient_consents
+from p2pledger.client.plurals import counted
+from p2pledger.custodian.erasure.steps import EraseLetter, further_copies, indices_of, letters_of, parts_of
 from p2pledger.custodian.erasure.versions import ErasurePlans
+from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.health.consent.denials import denials_of
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.erasure import EraseDecision, Erasure
 from p2pledger.health.vocabulary import ErasureBasis
@@ -15,11 +20,18 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
+from p2pledger.records.wholes import Whole
+
+
+async def hidden_now(ledger: LedgerClient, pid: bytes) -> Whole:
+    """Return the visits and records that a patient hides from anybody, now or from a later date."""
+    now_ms, denials = ledger.time.now_ms(), denials_of(await patient_consents(ledger, pid))
+    return Whole.denied_by(one for one in denials if now_ms < one.source.terms.valid_to_ms)
 
 
 @dataclass(frozen=True, slots=True)
 class ErasureDecider:
-    """Sends one custodian's decisions. All calls block, and so do the two functions that reach the chain."""
+    """Sends one custodian's decisions. All calls block, and so do the functions that reach the chain."""
 
     vault: Vault
     plans: ErasurePlans
@@ -27,6 +39,8 @@ class ErasureDecider:
     """Submits operations in one transaction."""
     erasures_of: Callable[[bytes], Sequence[Erasure]]
     """Returns a patient's erasure requests."""
+    hidden_of: Callable[[bytes], Whole]
+    """Returns what `hidden_now` does for a patient."""
 
     def refuse(self, erase_id: bytes, basis: ErasureBasis | None, reason: bytes | None = None) -> None:
         """Keep all the records."""
@@ -38,6 +52,7 @@ class ErasureDecider:
     ) -> Sequence[EraseLetter]:
         """Erase the records that are not `kept`, and return the further requests for their other versions."""
         erase_id, (leaving, versions) = letter.erase_id, self._affected(letter, kept)
+        self._require_nothing_uncovered(letter.pid, {*leaving, *versions})
         parts, salt = parts_of(leaving, self.batch_size), None if kept else letter.salt
         verdict = EraseDecision(erase_id, "partial" if kept else "accept", basis, parts, salt, reason)
         if not versions:
@@ -87,6 +102,23 @@ class ErasureDecider:
                 "erased with all its versions. Keep all of them"
             )
         return leaving, versions
+
+    def _require_nothing_uncovered(self, pid: bytes, leaving: Collection[RecordRef]) -> None:
+        """Refuse to erase the only link by which her restriction covers a record. No trace of that link may remain."""
+        if not (hidden := self.hidden_of(pid)):
+            return
+        chart, links = {one.batch_id: one for one in self.vault.chart(pid)}, ChartWholes(self.vault, can_decrypt=True)
+        decided = (part for one in self.erasures_of(pid) if one.decided for part in one.decided.terms.parts)
+        going = {
+            RecordRef(x.batch_id, at) for x in decided if x.batch_id in chart for at in indices_of(x, chart[x.batch_id])
+        }
+        if found := links.uncovered_without(pid, hidden, {*going, *leaving}):
+            raise InvalidInput(
+                f"nothing was decided, because this erasure would show {counted(len(found), 'record')} that the "
+                "patient hides with a visit or record which is to be erased. Have her hide them as single records or "
+                "lift her restriction, erase them first, or keep the records that list them: "
+                + ", ".join(map(str, found))
+            )
 
     def _request_and_accept(self, letter: EraseLetter) -> list[Record]:
         parts = parts_of(letter.refs, self.batch_size)

@@ -65,6 +65,13 @@ class MergeRows:
             found += [other for other in self.neighbours(member) if other not in found]
         return found[1:]
 
+    def ever_merged(self, pid: bytes) -> list[bytes]:
+        """Return `group`, and the identities that have been separated from it and may still share records with it."""
+        found = [pid]
+        for member in found:
+            found += [one.other(member) for one in self._pairs(member) if one.other(member) not in found]
+        return found[1:]
+
     def with_duplicates(self, pids: Sequence[bytes]) -> list[bytes]:
         """Return those of these patients who have ever been paired with another, reading all their rows at once."""
         return [*self.rows.get_many(TABLE, pids)]

@@ -1,6 +1,6 @@
 """Preview which records of a vault a reader would be allowed now."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -46,7 +46,10 @@ class AccessPreview:
         """Return the groups of a chart's records that the reader would be allowed to read. Raise Unavailable."""
         if self.safeguards.apply:
             chart = await trio.to_thread.run_sync(self._with_related, chart)
-        return _without_needless_copies(await self._search(chart, cards), chart)
+        groups = await self._search(chart, cards)
+        if tied := self.safeguards.tied:
+            groups = _without(groups, {place for place, one in enumerate(chart.entries) if one.ref in tied})
+        return _without_needless_copies(groups, chart)
 
     async def in_doubt(
         self, chart: ChartIndex, cards: Sequence[ConsentCard], unknown: tuple[bytes, bytes]
@@ -59,7 +62,9 @@ class AccessPreview:
         async def allowed(index: ChartIndex) -> set[RecordRef]:
             return {ref for group in await self._search(index, cards) for ref in index.at(group.places).refs}
 
-        return await allowed(cleared.at(unclear)) - await allowed(chart.at(unclear)) if unclear else set()
+        tied = [place for place, one in enumerate(chart.entries) if one.ref in self.safeguards.tied]
+        found = await allowed(chart.at(tied)) if tied else set()
+        return found | (await allowed(cleared.at(unclear)) - await allowed(chart.at(unclear))) if unclear else found
 
     async def _search(self, chart: ChartIndex, cards: Sequence[ConsentCard]) -> list[RecordGroup]:
         by_name = self.judge.names_records
@@ -117,7 +122,11 @@ def _without_needless_copies(groups: list[RecordGroup], chart: ChartIndex) -> li
     if not (copies := {place: one.original for place, one in enumerate(chart.entries) if one.original}):
         return groups
     allowed = {chart.entries[place].ref for group in groups for place in group.places}
-    rest = (structs.replace(one, places=tuple(x for x in one.places if copies.get(x) not in allowed)) for one in groups)
+    return _without(groups, {place for place, original in copies.items() if original in allowed})
+
+
+def _without(groups: Sequence[RecordGroup], places: Collection[int]) -> list[RecordGroup]:
+    rest = (structs.replace(one, places=tuple(x for x in one.places if x not in places)) for one in groups)
     return [one for one in rest if one.places]
 
 

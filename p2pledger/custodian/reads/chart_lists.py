@@ -173,9 +173,10 @@ class ChartLists:
         judge = await self._judge(reader, request.pid)
         merged = [await self._judge(reader, other.pid) for _, other in judge.held.merged]
         is_closed = any(one.is_closed_by_merge(request.purpose) for one in (judge, *merged))
-        if self._custodian is None or not any(
+        names_parts = any(
             x.part.encounters or x.part.authors or x.part.records for x in judge.denials_for(request.purpose)
-        ):
+        )
+        if self._custodian is None or not (names_parts or judge.hidden_by_separated(request.purpose)):
             return DoubtsReply((), is_closed)
         handle = partial(self._custodian.handle, request.pid)
         async with self._listing:
@@ -218,18 +219,23 @@ class ChartLists:
         """
         held, pid, setting = judge.held, judge.held.pid, judge.patient.setting
         ledger, known = self._ledger(), self._batches.get(pid, frozenset())
-        new, withheld = await trio.to_thread.run_sync(
-            lambda: ([one.batch_id for one in self._manifests(pid, known)], self._vault.withheld())
+        new, withheld, separated = await trio.to_thread.run_sync(
+            lambda: (
+                [one.batch_id for one in self._manifests(pid, known)],
+                self._vault.withheld(),
+                [self._vault.chart_version(one.held.pid) for one in judge.separated],
+            )
         )
         self._batches[pid] = batches = known.union([one for one in new if await self._is_committed(one)])
         identities = held.identities
-        every = (one for each in identities for one in each.consents)
+        every = (one for each in (*identities, *(rule.held for rule in judge.separated)) for one in each.consents)
         # A consent loses its labels when the proxy who signed it becomes limited.
         consents = [(one.terms.consent_id, one.is_in_force(setting.time_ms), one.terms.labels) for one in every]
         reader, lost = judge.who.reader, await self._lost_batches([one.pid for one in identities])
         facts = (
             [one.batch_id for one in lost],
             sorted(withheld),
+            separated,
             await ledger.erasures(pid),
             consents,
             [(height, other.pid) for height, other in held.merged],
@@ -312,7 +318,7 @@ class ChartLists:
             def cut() -> PageReply:
                 entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
                 allowed_parts = [_allowed_part(part, chart, entries) for part in parts]
-                levels = self._effective_coverage(coverage, manifests)
+                levels = self._effective_coverage(coverage, manifests, preview.safeguards.tied)
                 if not isinstance(request, ListSummaryPage):
                     return page_of(allowed_parts, request.windows, request.purpose, levels)
                 page = self._page_with_priorities(request, allowed_parts, manifests, levels)
@@ -352,10 +358,10 @@ class ChartLists:
             return await trio.to_thread.run_sync(select)
 
     def _effective_coverage(
-        self, coverage: Mapping[str, Coverage], manifests: Sequence[Manifest]
+        self, coverage: Mapping[str, Coverage], manifests: Sequence[Manifest], tied: Collection[RecordRef]
     ) -> dict[str, Coverage]:
-        """Downgrade coverage from `full` to `limited` for each class that has a record which no reader can get."""
-        withheld = self._vault.withheld()
+        """Downgrade coverage from `full` to `limited` for each class that has a record which is withheld or `tied`."""
+        withheld = {*self._vault.withheld(), *map(str, tied)}
         closed = {
             entry.resource_class
             for manifest in manifests

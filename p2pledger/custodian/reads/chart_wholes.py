@@ -12,26 +12,31 @@ from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from cachetools import LRUCache
+from msgspec import structs
 
 from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part
 from p2pledger.health.fhir.compartments import RESULT_TYPES
 from p2pledger.health.fhir.editing import parsed
+from p2pledger.health.fhir.identity import is_globally_unique
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.resources import local_id
 from p2pledger.health.fhir.ties import Tie, possible_ties
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Rejected
-from p2pledger.records.manifest import Manifest, ManifestEntry, copies_of, encounter_name
+from p2pledger.records.manifest import Manifest, ManifestEntry, copies_name, copies_of, encounter_name
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
 from p2pledger.records.wholes import Whole, denied_classes
+from p2pledger.wallet.keyring import Custodian
 
 _RECORDS_MAX = 100_000
 """How many records' links are cached, at about a kilobyte each."""
 _CHARTS_MAX = 256
+_OTHERS = "~"
+"""A prefix that no FHIR id has."""
 Wholes = Mapping[RecordRef, frozenset[Whole]]
 
 
@@ -41,6 +46,8 @@ class _Stored:
     entry: ManifestEntry
     ties: RecordTies
     is_readable: bool
+    moved_from: RecordRef | None = None
+    """The same record in the chart of a former duplicate."""
 
 
 class _Shape(NamedTuple):
@@ -75,6 +82,20 @@ class ChartWholes:
         """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
         return self._cached(pid, [pid], excluded, partial(self._follow, pid, excluded))
 
+    def across(self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None) -> Collection[RecordRef]:
+        """Return the records of a chart that are known to belong to what a former duplicate has excluded."""
+        find = partial(self._follow_across, pid, other, excluded, custodian)
+        return self._cached((pid, other), [pid, other], excluded, find).keys()
+
+    def uncovered_without(self, pid: bytes, excluded: Whole, gone: Collection[RecordRef]) -> list[RecordRef]:
+        """Return the latest versions of the records that are excluded only by way of those that are `gone`."""
+        before, manifests = self.of(pid, excluded), [*self._vault.chart(pid)]
+        left = [one.without([x.index for x in one.entries if one.ref(x.index) in gone]) for one in manifests]
+        stored = [one for manifest in left for one in self._stored(manifest)]
+        after, lineage = _wholes(stored, Lineage(left), _handles_in(left), excluded), Lineage(manifests)
+        remaining = (one.ref for one in stored if one.ref in before and lineage.later(one.ref) is None)
+        return [ref for ref in remaining if not _covers(after.get(ref, ()), before[ref])]
+
     def _cached(
         self, key: Hashable, pids: Sequence[bytes], asked: object, find: Callable[[], tuple[Wholes, Sequence[_Stored]]]
     ) -> Wholes:
@@ -96,7 +117,32 @@ class ChartWholes:
     def _follow(self, pid: bytes, excluded: Whole) -> tuple[Wholes, Sequence[_Stored]]:
         manifests = [*self._vault.chart(pid)]
         stored = [one for manifest in manifests for one in self._stored(manifest)]
-        return _wholes(stored, manifests, excluded), stored
+        return _wholes(stored, Lineage(manifests), _handles_in(manifests), excluded), stored
+
+    def _follow_across(
+        self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None
+    ) -> tuple[Wholes, Sequence[_Stored]]:
+        manifests, others = [*self._vault.chart(pid)], [*self._vault.chart(other)]
+        own, theirs = ([one for manifest in some for one in self._stored(manifest)] for some in (manifests, others))
+        handles, by_id = _handles_in(others), {(one.ties.kind, one.ties.id): one for one in theirs}
+        if custodian is not None:  # The other chart's manifests lack a visit that has been erased.
+            named = {encounter_name(one.entry.encounter) for one in own if one.entry.encounter}
+            handles |= {name: custodian.handle(other, "encounter", name) for name in named}
+        taken = {(one.ties.kind, one.ties.id) for one in own} & by_id.keys()
+        for place, one in enumerate(own):
+            if (twin := by_id.get((one.ties.kind, one.ties.id))) is not None and _is_same(one.ties, twin.ties):
+                own[place] = replace(one, moved_from=twin.ref)
+                taken.discard((one.ties.kind, one.ties.id))
+        for name in (x for kind, x in taken if kind == "Encounter" and encounter_name(x) in handles):
+            handles[encounter_name(_OTHERS + name)] = handles.pop(encounter_name(name))
+        handles |= dict.fromkeys((copies_name(f"{kind}/{name}") for kind, name in taken), b"")
+        stored = [*own, *(_renamed(one, taken) for one in theirs)]
+        found, batches = (
+            _wholes(stored, Lineage([*manifests, *others]), handles, excluded),
+            {x.batch_id for x in manifests},
+        )
+        certain = (ref for ref, wholes in found.items() if any(not one.is_in_doubt for one in wholes))
+        return {ref: found[ref] for ref in certain if ref.batch_id in batches}, stored
 
     def _by_class(
         self, pid: bytes, handles: RelatedClasses, denied: Collection[bytes]
@@ -148,14 +194,46 @@ def _by_manifest(entry: ManifestEntry) -> RecordTies:
     return RecordTies(entry.resource_type, name, frozenset([name]), tuple(visits))
 
 
-def _wholes(stored: Sequence[_Stored], manifests: Sequence[Manifest], excluded: Whole) -> Wholes:
-    lineage, places = Lineage(manifests), {one.ref: place for place, one in enumerate(stored)}
-    handles = {one.name: one.handle for manifest in manifests for one in manifest.handles if one.kind != "label"}
+def _is_same(one: RecordTies, other: RecordTies) -> bool:
+    """Return whether two charts' records with one id are one record. Two servers can have counted to the same id."""
+    return is_globally_unique(one.id) or any("|" in name for name in one.names & other.names)
+
+
+def _renamed(record: _Stored, taken: Collection[tuple[str, str]]) -> _Stored:
+    """Return a record of another chart, with new names for the types and ids that mean other records in ours."""
+
+    def name(kind: str | None, old: str) -> str:
+        return _OTHERS + old if (kind, old) in taken else old
+
+    ties, visit = record.ties, record.entry.encounter
+    links = tuple((tie, replace(one, name=name(one.kind, one.name))) for tie, one in ties.links)
+    ties = replace(
+        ties, id=name(ties.kind, ties.id), names=frozenset(name(ties.kind, x) for x in ties.names), links=links
+    )
+    return replace(record, ties=ties, entry=structs.replace(record.entry, encounter=visit and name("Encounter", visit)))
+
+
+def _covers(after: Collection[Whole], before: Collection[Whole]) -> bool:
+    """Return whether a record keeps its exclusions, or has been excluded as a record since."""
+
+    def handles(wholes: Collection[Whole]) -> set[bytes]:
+        return {x for one in wholes for x in (*one.encounters, *one.records, *one.compartments)}
+
+    return handles(before) <= handles(after) or any(one.records and not one.is_in_doubt for one in after)
+
+
+def _handles_in(manifests: Sequence[Manifest]) -> dict[str, bytes]:
+    return {one.name: one.handle for manifest in manifests for one in manifest.handles if one.kind != "label"}
+
+
+def _wholes(stored: Sequence[_Stored], lineage: Lineage, handles: Mapping[str, bytes], excluded: Whole) -> Wholes:
+    places = {one.ref: place for place, one in enumerate(stored)}
     later = ((place, lineage.later(ref)) for ref, place in places.items())
     graph = ChartGraph([one.ties for one in stored], {x: places[ref] for x, ref in later if ref and ref in places})
 
     def by_name(place: int) -> set[Whole]:
-        first, copies = lineage.first(stored[place].ref), handles.get(copies_of(stored[place].entry), b"")
+        one = stored[place]
+        first, copies = lineage.first(one.moved_from or one.ref), handles.get(copies_of(one.entry), b"")
         return excluded.record_among(record_handle(first.batch_id, first.index), copies)
 
     def by_visit(place: int) -> set[Whole]:

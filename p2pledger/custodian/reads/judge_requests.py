@@ -47,7 +47,9 @@ class JudgeRequests:
         others = dict.fromkeys([*unconfirmed, *await self._merged(pid)])
         names = [card.actor for one in others for card in await self._cards(one) if card.actor is not None]
         cards = tuple(card.dump() for card in await self._cards(pid))
-        return ChartNames(None if pid == NOBODY else pid, cards, (*unconfirmed,), (*names,), is_waiting, self._status())
+        ever = tuple(map(Bytes16, await self.patients.read(lambda rows: rows.merges.ever_merged(pid))))
+        known = None if pid == NOBODY else pid
+        return ChartNames(known, cards, (*unconfirmed,), (*names,), is_waiting, self._status(), ever)
 
     def _status(self) -> CopyStatus:
         copy = copy_of(self.ledger())

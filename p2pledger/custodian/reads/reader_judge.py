@@ -16,8 +16,9 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.consents.cards import Cards, names_on
 from p2pledger.custodian.ingest.exclusions import names_records
 from p2pledger.custodian.patients.link_lookups import linked_with
+from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.reviews import ReviewRows
-from p2pledger.custodian.reads.deciding_state import NOBODY, asked_consents, copied_chain
+from p2pledger.custodian.reads.deciding_state import NOBODY, asked_consents, copied_chain, own_consents
 from p2pledger.custodian.reads.external_readers import ReaderDirectory
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health import state_keys
@@ -28,6 +29,7 @@ from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.consent.reach import ReachQuery
+from p2pledger.health.consent.rule import ConsentRule
 from p2pledger.health.identity import directory
 from p2pledger.health.queries import custodian_of
 from p2pledger.health.wire.dry_run_api import (
@@ -42,8 +44,9 @@ from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.judge.chain_judge import AskedChain, CopiedChain
 from p2pledger.records.judge.merged_charts import is_closed_by_merge
-from p2pledger.records.judge.patient_judge import PatientJudge
+from p2pledger.records.judge.patient_judge import PatientJudge, hospital_rule
 from p2pledger.records.judge.readers import Applicant, reader_with_key
+from p2pledger.records.wholes import Whole
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING, StateView
 from p2pledger.wallet.consents import ConsentCard
@@ -61,6 +64,8 @@ class ReaderJudge:
     who: Applicant
     cards: Sequence[ConsentCard]
     """The consent cards of the patient and of her merged identities."""
+    separated: Sequence[ConsentRule] = ()
+    """The rules of the identities that were once merged with hers."""
 
     @staticmethod
     async def of(
@@ -74,7 +79,7 @@ class ReaderJudge:
     ) -> "ReaderJudge":
         """Load what decides. `colleague` will sign too, and `linked` has duplicates that the database may lack."""
         linked = linked or await linked_with(pid)  # First, because this may record a merge.
-        unconfirmed, own_cards = await trio.to_thread.run_sync(_stored, cards.tables, pid)
+        unconfirmed, ever_merged, own_cards = await trio.to_thread.run_sync(_stored, cards.tables, pid)
         unconfirmed += [one for one in linked if one not in unconfirmed]
         chain, now_ms = await copied_chain(ledger), ledger.time.now_ms()
         if chain is not None and _has_both(pid, account, chain.state):
@@ -90,7 +95,9 @@ class ReaderJudge:
         who = Applicant(account, None if isinstance(reader, Code) else reader, colleague)
         if isinstance(judge.chain, AskedChain) and judge.unconfirmed:
             judge = replace(judge, chain=replace(judge.chain, proxy_rows=await _proxy_rows(ledger, account, judge)))
-        return ReaderJudge(ledger, judge, who, all_cards)
+        former = (one for one in ever_merged if all(one != each.pid for each in held.identities))
+        separated = [hospital_rule(await own_consents(ledger, x), names_on(await cards.of(x))) for x in former]
+        return ReaderJudge(ledger, judge, who, all_cards, separated)
 
     @property
     def held(self) -> PatientConsents:
@@ -141,6 +148,14 @@ class ReaderJudge:
         reader = self.who.reader
         return [] if reader is None else self.patient.rule.denials_for(reader, purpose, self.patient.setting.time_ms)
 
+    def hidden_by_separated(self, purpose: Purpose) -> dict[bytes, Whole]:
+        """Return by pid the visits and records that her former duplicates hide from this reader."""
+        reader, time_ms = self.who.reader, self.patient.setting.time_ms
+        if reader is None or purpose == "BTG":
+            return {}
+        found = ((x.held.pid, Whole.denied_by(x.denials_for(reader, purpose, time_ms))) for x in self.separated)
+        return {pid: hidden for pid, hidden in found if hidden}
+
     def is_closed_by_merge(self, purpose: Purpose) -> bool:
         """Return whether a restriction of a merged identity closes more of this chart than the patient has named."""
         reader, patient = self.who.reader, self.patient
@@ -162,11 +177,11 @@ def _has_both(pid: bytes, account: AccountKey, state: StateView) -> bool:
     return has_patient and directory.key_owner(account, state) is not None
 
 
-def _stored(tables: Tables, pid: bytes) -> tuple[list[bytes], list[ConsentCard]]:
-    """Read a patient's unconfirmed merges and her cards together. Switching to a thread costs more than either."""
+def _stored(tables: Tables, pid: bytes) -> tuple[list[bytes], list[bytes], list[ConsentCard]]:
+    """Read a patient's unconfirmed merges, all her merges and her cards together, to switch threads only once."""
     with tables.reading() as rows:
-        unconfirmed = ReviewRows(rows).binding(pid)
-    return unconfirmed, [*Cards.stored(tables, pid)]
+        unconfirmed, ever_merged = ReviewRows(rows).binding(pid), MergeRows(rows).ever_merged(pid)
+    return unconfirmed, ever_merged, [*Cards.stored(tables, pid)]
 
 
 async def _proxy_rows(ledger: LedgerClient, account: AccountKey, judge: PatientJudge) -> StateView:

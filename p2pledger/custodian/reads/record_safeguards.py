@@ -15,6 +15,7 @@ from p2pledger.custodian.reads.related_classes import Related, RelatedClasses
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, PolicyException
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.manifest import ManifestEntry
 from p2pledger.records.vault import Vault
 from p2pledger.records.wholes import restricts_by_origin
@@ -29,6 +30,8 @@ class RecordSafeguards:
     classes: RelatedClasses | None = None
     """None if no consent is limited by class or compartment."""
     wholes: Wholes = field(default_factory=dict)
+    tied: frozenset[RecordRef] = frozenset()
+    """The records that belong to what a former duplicate hides. We cannot know whose they are, so they are in doubt."""
 
     @staticmethod
     async def of(
@@ -50,12 +53,15 @@ class RecordSafeguards:
             classes = RelatedClasses.at_custodian(custodian, pid)
         has_wholes = restricts_by_origin(consents)
         wholes = await trio.to_thread.run_sync(links.under, pid, consents, classes) if has_wholes else {}
-        return RecordSafeguards(pid, classes, wholes)
+        tied = frozenset[RecordRef]()
+        for other, hidden in judge.hidden_by_separated(purpose).items():
+            tied = tied.union(await trio.to_thread.run_sync(links.across, pid, other, hidden, custodian))
+        return RecordSafeguards(pid, classes, wholes, tied)
 
     @property
     def apply(self) -> bool:
         """Whether any safeguard applies."""
-        return self.classes is not None or bool(self.wholes)
+        return self.classes is not None or bool(self.wholes or self.tied)
 
     def related(self, entry: ManifestEntry) -> Related:
         """Return the handles that the consents must allow beside a record's own."""

@@ -80,6 +80,8 @@ class ReleaseJudge:
         for opening, entry in zip(release.openings, entries, strict=True):
             if not role.allows(entry.resource_type, opening.proof.leaf.month):
                 return Code.E_SCOPE
+            if RecordRef(opening.batch_id, entry.index) in safeguards.tied:
+                return Code.E_OBJECTION
             described = await self._described(request, opening, judge)
             wholes = safeguards.wholes.get(RecordRef(opening.batch_id, entry.index))
             if wholes and judge.restrict(allowed, with_wholes(described, wholes)).code:

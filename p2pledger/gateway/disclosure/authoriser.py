@@ -103,13 +103,13 @@ class Authoriser:
 
     async def _merged_for_labels(
         self, query: RecordQuery, requester: Requester, patient: str, chart: PatientChart
-    ) -> tuple[str, ...]:
-        """Return the other ids from whose records a patient's can inherit labels. No merge means no request."""
+    ) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Return the merged and the separated ids, from whose records labels can come. No merge means no request."""
         if requester.purpose == "BTG":  # Labels then decide nothing.
-            return ()
+            return (), ()
         if chart.rules.held.merged and not query.found_merges.get(patient):
             await self.merged(query, requester, patient)
-        return query.found_merges.get(patient, ())
+        return query.found_merges.get(patient, ()), await self.directory.separated(chart.rules)
 
     async def has_new_links(
         self, query: RecordQuery, requester: Requester, patient: str, search: Hashable, results: Hashable
@@ -165,8 +165,8 @@ class Authoriser:
         labeller, withheld = self.labeller, set[str]()
         if items and labeller.upstream.traits.standing_notices:
             labeller = replace(labeller, upstream=labeller.upstream.noting(withheld))
-        merged = await self._merged_for_labels(query, requester, patient, chart) if items else ()
-        lookup = await labeller.begin(patient, items, requester.purpose, shared, merged)
+        others = await self._merged_for_labels(query, requester, patient, chart) if items else ((), ())
+        lookup = await labeller.begin(patient, items, requester.purpose, shared, *others)
         prediction = await chart.predict(requester, lookup)
         # Only a visible record earns the warning. One that came with the lookups for a hidden record would reveal it.
         if withheld and any(withheld.intersection(REFERRERS.get(one.resource_type, ())) for one in prediction.items):
@@ -187,8 +187,8 @@ class Authoriser:
             chart = await self.chart(query, requester, patient, kind)
             if chart is None:
                 await self.not_found(requester, kind)
-            if merged := await self._merged_for_labels(query, requester, patient, chart):
-                lookup = await self.labeller.begin(patient, items, requester.purpose, merged=merged)
+            if any(others := await self._merged_for_labels(query, requester, patient, chart)):
+                lookup = await self.labeller.begin(patient, items, requester.purpose, None, *others)
             prediction = await chart.predict(requester, lookup)
         if not prediction.items:
             await self.refuse_hidden(prediction)

@@ -4,7 +4,7 @@ The chain is then asked about the records that would be shown. If there are none
 that any chart might have, so neither the answer nor the log reveals that hidden records exist.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
@@ -106,6 +106,8 @@ class PatientChart(Value, frozen=True):
         warnings = (*(lookup.warnings if is_incomplete or is_in_doubt else ()), *[IN_DOUBT] * is_in_doubt)
         ordinary = index.at(at for at, own in enumerate(labels) if at not in allowed and own == ("N",))
         warnings += (CLOSED_BY_MERGE,) * self._hides_by_merge(requester, ordinary)
+        if self.rules.separated and (tied := await self._tied_to_separated(requester, items, allowed, lookup)):
+            allowed, warnings = allowed - tied, (*dict.fromkeys((*warnings, *lookup.warnings, IN_DOUBT)),)
         hidden = list[tuple[ExtractedResource, _Labels]]()
         if len(allowed) < len(lookup.items):
             known = dict(enumerate(lookup.own)) | dict(zip(places, labels, strict=True))
@@ -120,6 +122,20 @@ class PatientChart(Value, frozen=True):
         return Prediction(
             replace(self, rules=rules), requester, index.at(kept), items, labels, hidden, warnings, lookup
         )
+
+    async def _tied_to_separated(
+        self, requester: Requester, items: Sequence[ExtractedResource], allowed: Collection[int], lookup: LabelLookup
+    ) -> set[int]:
+        """Return those allowed records that belong to a visit or record which a former duplicate hides.
+
+        They are withheld in doubt, because we cannot know whose they are.
+        """
+        places, tied = sorted(allowed), set[int]()
+        for pid in self.rules.separated if places and requester.purpose != "BTG" and not requester.is_proxy else ():
+            if hidden := (await self.directory.chart(pid)).hidden_from(requester):
+                found = await self.directory.handles.belonging_to(pid, hidden, [items[at] for at in places], lookup)
+                tied.update(places[at] for at in found)
+        return tied
 
     def conceals_reduction(self, requester: Requester, lookup: LabelLookup) -> bool:
         """Return whether there are stays, and this reader must not be able to tell a reduced one from the others."""

@@ -12,6 +12,7 @@ from functools import lru_cache, partial
 from typing import TypeAlias, get_args
 
 from cachetools import LRUCache
+from msgspec import structs
 
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
@@ -116,6 +117,21 @@ class CompartmentHandles:
             builder.missing.clear()
             entries = builder.entries(items, labels, self._organisation)
         return ChartIndex(pid, self._organisation, entries)
+
+    async def belonging_to(
+        self, pid: bytes, hidden: Whole, items: Sequence[ExtractedResource], lookup: LabelLookup
+    ) -> set[int]:
+        """Return the positions of another chart's records that belong to what this patient hides.
+
+        A record whose visit is merely unclear is not among them, but one for which a lookup has failed is.
+        """
+        around, handles = await lookup.surroundings(items, hidden), self._handles(pid)
+        builder = structs.replace(self._plain_builder(pid, ()), hidden=hidden)
+        wholes = builder.wholes(around)
+        if names := sorted(builder.missing):
+            handles.update(zip(names, await self._make(pid, names), strict=True))
+            wholes = structs.replace(builder, handles=handles).wholes(around)
+        return {at for at in range(len(items)) if at in around.incomplete or any(not x.is_in_doubt for x in wholes[at])}
 
     def without_doubt(self, index: ChartIndex) -> ChartIndex:
         """Return an index as it would be if every unclear visit and author had turned out not to be excluded."""
@@ -287,11 +303,15 @@ class _EntryBuilder(Value, frozen=True):
         entries = tuple(self.entry(item, own, organisation) for item, own in zip(items, labels, strict=True))
         if (around := self.around) is None:
             return entries
-        wholes = around.graph.hidden_with(partial(self._by_name, around), partial(self._by_visit, around))
+        wholes = self.wholes(around)
         return tuple(
             replace(one, encounter=self._declared_visit(around.graph, place), wholes=one.wholes | wholes[place])
             for place, one in enumerate(entries)
         )
+
+    def wholes(self, around: Surroundings) -> list[set[Whole]]:
+        """Return the excluded visits and records that each record of a graph belongs to."""
+        return around.graph.hidden_with(partial(self._by_name, around), partial(self._by_visit, around))
 
     def entry(self, item: ExtractedResource, labels: Sequence[str], organisation: bytes) -> IndexEntry:
         resource_class, months = item.derived(_class_and_months)

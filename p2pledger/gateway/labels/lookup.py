@@ -33,6 +33,7 @@ from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.stay_searches import is_still_found
 from p2pledger.health.fhir.code_tables import CodeTable, Labels, tag_labels
 from p2pledger.health.fhir.inheritance import (
+    VISITS,
     LabelGraph,
     Link,
     RecordLinks,
@@ -40,6 +41,7 @@ from p2pledger.health.fhir.inheritance import (
     links,
     steps_from_referrer,
     steps_from_target,
+    tells_of_visit,
 )
 from p2pledger.health.fhir.sensitivity import Label, by_reason, has_security_label
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -92,19 +94,21 @@ class Labeller:
         purpose: str,
         shared: SharedLookups | None = None,
         merged: tuple[str, ...] = (),
+        separated: tuple[str, ...] = (),
     ) -> "LabelLookup":
         """Label a patient's records by their own content, and return the lookup that can complete these labels.
 
-        `merged` has her other ids, from whose records these inherit too.
+        `merged` has her other ids, from whose records these inherit too. So they do from the `separated` ones.
         """
         limit_s = min(self.time_limit_s, EMERGENCY_S) if purpose == "BTG" else self.time_limit_s
         observations = (item for item in items if item.resource_type == "Observation")
         upstream = self.upstream.including(code for item in observations for code in item.derived(categories_of))
-        fetcher = Fetcher(upstream, (patient, *merged), limit_s, self.listed_max, reads_files=self.policy.is_wide)
+        charts = tuple(dict.fromkeys((patient, *merged, *separated)))
+        fetcher = Fetcher(upstream, charts, limit_s, self.listed_max, reads_files=self.policy.is_wide)
         if shared is not None and self._have_settled(items):
             fetcher.shared = shared
             shared.add_results(items)
-        lookup = LabelLookup(self, fetcher, items)
+        lookup = LabelLookup(self, fetcher, items, (patient, *merged))
         await lookup.label_items()
         return lookup
 
@@ -175,6 +179,12 @@ class _Record:
     def doubts(self, step: Step) -> None:
         self.doubt = min(step, self.doubt or step)
 
+    def forget(self, target: ExtractedResource) -> None:
+        """Drop the references to a record, so that nothing is inherited from it even if another record needs it."""
+        names, kinds = target.derived(RecordLinks.of).names, (None, target.resource_type)
+        kept = tuple((kind, name) for kind, name in self.related.references if kind not in kinds or name not in names)
+        self.related = replace(self.related, references=kept)
+
 
 class _Need(Value, frozen=True):
     """Records that one record inherits from."""
@@ -192,8 +202,11 @@ class _Need(Value, frozen=True):
 class LabelLookup:
     """The labels of the records that were found for one answer, in the form of `sensitivity.by_reason`."""
 
-    def __init__(self, labeller: Labeller, fetcher: Fetcher, items: Sequence[ExtractedResource]) -> None:
-        self.items = items
+    def __init__(
+        self, labeller: Labeller, fetcher: Fetcher, items: Sequence[ExtractedResource], person: tuple[str, ...]
+    ) -> None:
+        """`person` has the ids of the patient's merged charts."""
+        self.items, self._person = items, person
         self.has_failed = False
         """Whether a lookup has failed, so that asking again later might resolve more."""
         self.may_lack_permitted = False
@@ -245,7 +258,7 @@ class LabelLookup:
             waiting = await self._follow(waiting, current)
             records.update(dict.fromkeys(waiting))
             waiting = waiting or _with_other_identifiers([*records])
-        if len(self._fetcher.patients) > 1:
+        if len(self._person) > 1:
             self._share_among_patients([one for one in records if one.key[0] == "Patient"])
         if self.has_failed:
             _log.warning("labels_not_resolved")
@@ -303,6 +316,9 @@ class LabelLookup:
         found, needed = dict[Key, ExtractedResource](), dict[Key, Step]()
         for need in needs:
             for item in self._sources(need, current):
+                if self._may_be_another_persons(need, item) and await self._is_another_persons(item):
+                    need.heir.forget(item)
+                    continue
                 key = key_of(item)
                 found[key], needed[key] = item, max(need.steps[-1], needed.get(key, Step.DIRECT))
         new = await self._label_by_content([item for key, item in found.items() if key not in current])
@@ -312,13 +328,29 @@ class LabelLookup:
             record.needed = needed[record.key]
         return further
 
+    def _may_be_another_persons(self, need: _Need, visit: ExtractedResource) -> bool:
+        """Return whether a record names a visit in another chart, and could not reveal what that was about."""
+        if need.kind not in VISITS or need.name is None or tells_of_visit(need.heir.related):
+            return False
+        owners, heirs = (self._labeller.upstream.owners(one) for one in (visit, need.heir.item))
+        return len(owners) == 1 and owners.isdisjoint((*self._fetcher.patients, *heirs))
+
+    async def _is_another_persons(self, visit: ExtractedResource) -> bool:
+        """Return whether a visit's patient was born on another day, as a mother was. A duplicate's labels must pass."""
+        names = {self._person[0], *self._labeller.upstream.owners(visit)}
+        if any("|" in one or not types_of(Link("Patient", one)) for one in names):  # It is no id on this server.
+            return False
+        await self._fetcher.fetch({"Patient": Wanted(names)})
+        born = {x.resource.get("birthDate") for one in names for x in self._fetcher.named(("Patient", one)) or ()}
+        return len({one for one in born if isinstance(one, str) and len(one) == len("YYYY-MM-DD")}) == 2
+
     def _needs(self, heir: _Record) -> Iterator[_Need]:
         """Yield what has to be known for a record's labels, up to the step that is needed."""
         is_wide, last = self._policy.is_wide, heir.needed or 0
         if heir.may_be_old and types_of(Link(*heir.key)):
             yield _Need(heir, [*Step], *heir.key)
-        if heir.key[0] == "Patient" and len(ids := self._fetcher.patients) > 1:
-            yield from (_Need(heir, [Step.DIRECT], "Patient", one) for one in ids if one != heir.key[1])
+        if heir.key[0] == "Patient" and len(self._person) > 1:
+            yield from (_Need(heir, [Step.DIRECT], "Patient", one) for one in self._person if one != heir.key[1])
         for link in heir.links:
             for kind in types_of(link):
                 if steps := [one for one in steps_from_target(kind, heir.related, is_wide=is_wide) if one <= last]:

@@ -91,7 +91,7 @@ class Charts:
             if lacks_cards(judge, [*newer, *(one.source for one in judge.rule.denials)]):
                 raise Unavailable("the vault service is down, and may have a card that says whom a consent names")
         chart = self._chart(judge, cards, is_waiting=names.is_waiting and not is_on_chain)
-        return names.pid, replace(chart, has_cached_names=True) if fresh is None else chart
+        return names.pid, replace(chart, has_cached_names=fresh is None, ever_merged=names.ever_merged)
 
     async def _from_node(self, patient: _Patient, others: Sequence[Chart]) -> tuple[bytes | None, Chart]:
         custodian = self._custodian
@@ -107,7 +107,15 @@ class Charts:
         judge = PatientJudge.on_reply(
             custodian.check_policies, held, _named(found.cards, found.merged_names, others), self._ledger
         )
-        return found.pid, self._chart(judge, found.cards, is_waiting=found.is_waiting)
+        chart, names = (
+            self._chart(judge, found.cards, is_waiting=found.is_waiting),
+            await custodian.chart_names(patient),
+        )
+        return found.pid, replace(chart, ever_merged=() if names is None else names.ever_merged)
+
+    async def id_in(self, system: str, pid: bytes) -> str | None:
+        """Return a patient's id on a FHIR server. Like the other names, it outlasts an outage of the custodian."""
+        return await self._names.ask(("id", system, pid), partial(self._custodian.identifier, system, pid))
 
     def _chart(self, judge: PatientJudge, cards: Sequence[ConsentCard], *, is_waiting: bool) -> Chart:
         ledger, held = self._ledger, judge.rule.held

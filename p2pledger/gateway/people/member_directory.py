@@ -152,6 +152,10 @@ class MemberDirectory:
             return others, [LINKS_UNKNOWN]
         return () if enrolled is None else enrolled.merged, []
 
+    async def separated(self, chart: Chart) -> tuple[str, ...]:
+        """Return the FHIR ids of the identities that were once merged with a chart. Most charts cost no request."""
+        return (*filter(None, [await self._charts.id_in(self.people, pid) for pid in chart.separated]),)
+
     async def _recorded_merges(self, pid: bytes) -> dict[bytes, str]:
         """Return by pid the FHIR ids of the identities that the chain has merged with this one."""
         chart = await self.chart(pid)

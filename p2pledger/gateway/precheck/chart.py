@@ -39,7 +39,7 @@ from p2pledger.records.request_search import (
 )
 from p2pledger.records.staff_access import without_basis
 from p2pledger.records.tickets import Ticket
-from p2pledger.records.wholes import with_wholes
+from p2pledger.records.wholes import Whole, with_wholes
 from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import ConsentCard
 
@@ -109,6 +109,7 @@ class Chart:
     """Whether the chain has yet to confirm the patient's enrolment."""
     has_cached_names: bool = False
     """Whether the custodian service was down, so that the ids of her merged charts may be out of date."""
+    ever_merged: Sequence[bytes] = ()
     _extents: dict[Hashable, tuple[str, str]] = field(default_factory=dict, compare=False, repr=False)
 
     @property
@@ -122,6 +123,16 @@ class Chart:
     @property
     def setting(self) -> EvaluationContext:
         return self.judge.setting
+
+    @property
+    def separated(self) -> list[bytes]:
+        """The identities that were once merged with this one."""
+        current = {one.pid for one in self.held.identities}
+        return [one for one in self.ever_merged if one not in current]
+
+    def hidden_from(self, requester: Requester) -> Whole:
+        """Return the visits and records that the patient hides from a reader."""
+        return Whole.denied_by(self.judge.rule.denials_for(requester.reader, requester.purpose, self.setting.time_ms))
 
     def at_present(self) -> "Chart":
         """Return the same state, judged at the present time."""

@@ -214,6 +214,12 @@ def steps_from_target(target: str, heir: RecordLinks, *, is_wide: bool) -> tuple
     return (Step.DIRECT,) if is_exempt else (Step.DIRECT, Step.DIAGNOSIS)
 
 
+def tells_of_visit(record: RecordLinks) -> bool:
+    """Return whether a record can say what its visit was about, as a letter can, and a result or a ward cannot."""
+    is_exempt = record.kind in VISITS or record.is_ordinary_care or record.is_ward_care
+    return record.kind in _TELL_OF_THE_VISIT and not is_exempt
+
+
 def steps_from_referrer(referrer: str, heir: str, *, is_wide: bool) -> tuple[Step, ...]:
     """Return the steps in which a record of the type `heir` inherits from one of the type `referrer` that names it."""
     if heir == "Observation" and referrer in ("DiagnosticReport", "Observation"):

@@ -84,6 +84,8 @@ class ChartNames(Record, frozen=True, tag=361):
     is_waiting: bool
     """Whether the chain may have yet to confirm her enrolment."""
     status: CopyStatus
+    ever_merged: tuple[Bytes16, ...] = ()
+    """The identities that are or once were merged with this one. Its records may belong to what those hide."""
 
 
 class ListedReader(Record, frozen=True, tag=362):

@@ -340,6 +340,6 @@ async def test_so_it_does_in_a_vault_and_at_a_replica(tmp_path: Path) -> None:
         restrict_part(place, ChartPart(classes=(CUSTODIAN.handle(PID, "class", "laboratory"),)))
         with patch.object(ChartWholes, "_read", return_value=None):
             assert shown(await place.ask("GET", "Patient/ann/$everything?_count=100")) == {"order"}
-        await place.take(_WITHOUT_SECOND_CATEGORY)
+        await place.take(_WITHOUT_SECOND_CATEGORY | {"status": "amended"})
         answer = await place.ask("GET", "Patient/ann/$everything?_count=100")
         assert shown(answer) == {one["id"] for one in NOT_OF_THE_LABORATORY} and IN_DOUBT not in answer.text

@@ -11,7 +11,7 @@ import pytest
 import trio
 from msgspec import structs
 
-from p2pledger.custodian.erasure.decision import ErasureDecider
+from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now
 from p2pledger.custodian.erasure.steps import EraseLetter, erase_in_vault, make_order
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
@@ -19,14 +19,14 @@ from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.fhir.sensitivity import coding_of
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.wallet.keyring import Patient
 from tests.support.client.readers import CUSTODIAN, PATIENT_BOX
 from tests.support.health.world import PID
 from tests.unit.gateway.disclosure.test_upstream_consents import to
-from tests.unit.gateway.labels.test_belonging import record, restrict
+from tests.unit.gateway.labels.test_belonging import record, restrict, shown
 from tests.unit.gateway.labels.test_stays import CARE, DELIRIUM, RECODED, RECODING, STAY, TELLING, icd
 from tests.unit.gateway.vaults import ANN, VaultPlace, vault_place
 
@@ -112,11 +112,12 @@ async def erase(vault: VaultPlace, folder: Path, name: str) -> None:
         ErasurePlans(folder / "erasures", Tables(folder / "office.db", CUSTODIAN)),
         lambda x: run(ledger.submit, *x),
         lambda x: run(ledger.erasures, x),
+        lambda x: run(hidden_now, ledger, x),
     )
     await trio.to_thread.run_sync(decider.accept, letter, (), None)
     assert not decider.remaining_copies(letter)
     chain.tick()
-    for erasure in await ledger.erasures(PID):
+    for erasure in (one for one in await ledger.erasures(PID) if one.decided):
         order = make_order(store, CUSTODIAN.box, chain.chain, erasure)
         list(erase_in_vault(order, store, CUSTODIAN, Patient(PID, PATIENT_BOX.public)))
 
@@ -184,3 +185,19 @@ async def test_a_label_that_may_be_from_an_earlier_releases_bundle_stays(
     with without_mark, patch.object(LabellingPolicy, "names", judges):
         await vault.custodian.take_in(json.dumps(bundle | {"entry": entries}).encode(), [ANN])
     assert ["diagnosis" in one for one in await stays(vault, "&_id=second")] == [False] * count
+
+
+async def test_an_erasure_uncovers_nothing_that_is_hidden_with_the_erased_record(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as vault:
+        visit = record("Encounter/visit", diagnosis=[{"condition": to("Condition/listed")}])
+        report = record("DiagnosticReport/report", encounter=to("Encounter/visit"), result=[to("Observation/result")])
+        named = record("Observation/named", encounter=to("Encounter/visit"))
+        await vault.take(visit, report, named, *map(record, ("Condition/listed", "Observation/result", "Flag/other")))
+        restrict(vault, "Encounter/visit")
+        refs = {x.fhir_id: one.ref(x.index) for one, x in last_versions(vault.hospital.ward.vault.chart(PID))}
+        for whole, part in (("report", "result"), ("visit", "listed")):
+            with pytest.raises(InvalidInput, match=f"would show 1 record .*: {refs[part]}$"):
+                await erase(vault, tmp_path, whole)
+            await erase(vault, tmp_path, part)
+            await erase(vault, tmp_path, whole)
+        assert shown(await vault.ask("GET", "Patient/ann/$everything")) == {"other"}
