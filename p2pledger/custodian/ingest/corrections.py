@@ -1,12 +1,14 @@
 """Keep a corrected record in a vault under the restrictions that cover its stored version (`fhir.kept_protection`).
 
-Only a correction that would otherwise leave a restriction is changed. Every other record keeps its exact bytes.
+Only a correction that would otherwise leave a restriction is changed, and a protected visit that is filed again under a
+new id (`fhir.refiled_visits`). Every other record keeps its exact bytes.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, replace
+from functools import cache, partial
 from typing import Any
 
 import msgspec
@@ -22,11 +24,13 @@ from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT
 from p2pledger.health.fhir.editing import editable, parsed, with_links
 from p2pledger.health.fhir.kept_protection import Restricted, keep_restrictions
 from p2pledger.health.fhir.origins import UNKNOWN, OriginResolver
+from p2pledger.health.fhir.refiled_visits import keep_protection, may_replace, visit_numbers
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import AUTHORS_MAX, FHIR_JSON
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import ManifestEntry, encounter_name
 from p2pledger.records.vault import Vault
+from p2pledger.records.version_history import last_versions
 from p2pledger.records.wholes import restricted, restricts_by_origin
 
 
@@ -62,19 +66,43 @@ class Corrections:
     def protected(self, items: Sequence[ExtractedResource], origins: OriginResolver) -> Sequence[ExtractedResource]:
         """Return the records as they are to be stored, and tell `origins` of the changed ones."""
         consents = self.context.consents.get(self.pid, ())
-        if not restricts_by_origin(consents):
+        is_restricted = restricts_by_origin(consents)
+        if not is_restricted and not self.comparison.has_sensitive_visits:
             return items
         handles, changed = RelatedClasses.at_custodian(self.context.custodian, self.pid), dict[int, ExtractedResource]()
-        wholes: Wholes | None = None
+        # These decrypt the chart, so they wait for the first record that needs them.
+        wholes = cache(partial(ChartWholes(self.vault, can_decrypt=True).under, self.pid, consents, handles))
+        visits = cache(self._visits)
         for place, item in enumerate(items):
-            for held in self.comparison.corrected_by(item):
-                if wholes is None:  # This decrypts the chart, so it waits for the first correction.
-                    wholes = ChartWholes(self.vault, can_decrypt=True).under(self.pid, consents, handles)
-                if (new := self._corrected(changed.get(place, item), held, origins, wholes)) is not None:
+            for held in self.comparison.corrected_by(item) if is_restricted else ():
+                if (new := self._corrected(changed.get(place, item), held, origins, wholes())) is not None:
                     changed[place] = new
-                    origins.add(new.resource, new.full_url)
+            if visit_numbers(item.resource) and self.comparison.is_new(item):
+                replaced = [(held, one) for held, one in visits() if may_replace(item.resource, one)]
+                if replaced and (new := self._refiled(item, replaced, wholes() if is_restricted else {})):
+                    changed[place] = new
+            if place in changed:
+                origins.add(changed[place].resource, item.full_url)
         self.count += len(changed)
         return LazySequence(lambda place: changed.get(place) or items[place], len(items))
+
+    def _visits(self) -> list[tuple[Stored, dict[str, Any]]]:
+        latest = last_versions(self.vault.chart(self.pid))
+        return [
+            (held, self._open(held)) for held in latest if held[1].resource_type == "Encounter" and not held[1].original
+        ]
+
+    def _refiled(
+        self, item: ExtractedResource, replaced: Sequence[tuple[Stored, dict[str, Any]]], wholes: Wholes
+    ) -> ExtractedResource | None:
+        """Return a new visit with the protection of the stored ones that it may replace, or None if they have none."""
+        new = editable(item)
+        hidden = (one for held, one in replaced if wholes and restrictions_on(held, self.context, wholes).by_visit)
+        keep_protection(new, [one for _, one in replaced], hidden)
+        if new == editable(item):
+            return None
+        data = msgspec.json.encode(new)
+        return replace(item, data=data, resource=parsed(data).resource)
 
     def _corrected(
         self, item: ExtractedResource, held: Stored, origins: OriginResolver, wholes: Wholes

@@ -70,6 +70,7 @@ class ChartComparison:
         """The places of the incoming records of which the chart has a newer version."""
         self.relied_on: set[bytes] = set()
         """The batches that hold the records which were not ingested again."""
+        self.has_sensitive_visits = False
         self._vault, self._pid, self._origin = vault, pid, origin
         self._opened = lru_cache(_CACHED_BATCHES)(self._open_batch)
         self._knows_versions = knows_versions
@@ -114,6 +115,10 @@ class ChartComparison:
                     found.add(held.ref)
         return found
 
+    def is_new(self, item: ExtractedResource) -> bool:
+        """Return whether the chart has no record with the type and name of an incoming one."""
+        return not any(self._held((item.resource_type, self._origin.known_by(item, self._pid))))
+
     def corrected_by(self, item: ExtractedResource) -> Iterator[tuple[Manifest, ManifestEntry]]:
         """Yield the stored records of which an incoming one may be a changed version."""
         name = self._origin.known_by(item, self._pid)
@@ -129,6 +134,7 @@ class ChartComparison:
         self._batches.append(manifest.batch_id)
         self._superseded |= {(ref.batch_id, ref.index) for ref in manifest.superseded}
         for entry in manifest.entries:
+            self.has_sensitive_visits |= entry.resource_type == "Encounter" and entry.labels != ("N",)
             if entry.resource_id is None:
                 continue
             name, place = hash((entry.resource_type, entry.resource_id)), number << 32 | entry.index

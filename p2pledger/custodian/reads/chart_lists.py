@@ -150,7 +150,7 @@ class ChartLists:
             merged = (Bytes16(other.pid) for height, other in held.merged if height != AFTER_EVERY_BLOCK)
             reply = structs.replace(reply, merged=tuple(merged))
         if allowed.parts:
-            return reply
+            return structs.replace(reply, is_restricted_here=bool(judge.hidden_by_separated(purpose)))
         reply = structs.replace(reply, stamp=await self._empty_stamp(judge, request.question, terms))
         refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
         card = await self._refusing_card(judge, request.question)

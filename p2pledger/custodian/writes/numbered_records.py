@@ -11,6 +11,7 @@ from p2pledger.client.patients import patient_status
 from p2pledger.custodian.reads.record_filters import SearchableElements
 from p2pledger.custodian.writes.intake import RecordIntake
 from p2pledger.health.fhir.filing import STATUS_ELEMENTS, is_retracted
+from p2pledger.health.fhir.kept_marks import without_marks
 from p2pledger.health.fhir.search.matching import RecordSearch
 from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.primitives.errors import Unavailable
@@ -43,6 +44,7 @@ def _matches(vault: Vault, elements: SearchableElements, pid: bytes, request: Fi
     if len(opened) < len(records):
         raise Unavailable("a record that the condition could match is lost or damaged: run 'p2pledger vault repair'")
     numbers = {ref: {name: json.loads(one[name]) for name in _ELEMENTS if name in one} for ref, one in opened.items()}
+    numbers = {ref: {**without_marks({"resourceType": kind, **one})} for ref, one in numbers.items()}
     if isinstance(request, FindUnretracted):
         records = [one for one in records if not is_retracted(numbers[one.ref])]
     return [one for one in records if all(matches(numbers[one.ref]) for matches in search.filters)]

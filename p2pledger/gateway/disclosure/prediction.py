@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from p2pledger.gateway.labels.handles import has_readable_date, is_plain
 from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
-from p2pledger.gateway.labels.stays import is_stay, like_reduced
+from p2pledger.gateway.labels.stays import is_stay, like_reduced, unmarked
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
@@ -119,6 +119,8 @@ class PatientChart(Value, frozen=True):
         items, labels = [items[at] for at in kept], [labels[at] for at in kept]
         if self.conceals_reduction(requester, lookup):
             items = [*map(like_reduced, items)]
+        if any(unmarked(one) is not one for one in items) and not self._sees_all_sensitive(requester):
+            items = [*map(unmarked, items)]
         return Prediction(
             replace(self, rules=rules), requester, index.at(kept), items, labels, hidden, warnings, lookup
         )
@@ -139,8 +141,10 @@ class PatientChart(Value, frozen=True):
 
     def conceals_reduction(self, requester: Requester, lookup: LabelLookup) -> bool:
         """Return whether there are stays, and this reader must not be able to tell a reduced one from the others."""
-        may_reduce = lookup.is_narrow and requester.purpose != "BTG" and any(map(is_stay, lookup.items))
-        return may_reduce and not self.rules.opens_all_sensitive(requester)
+        return lookup.is_narrow and any(map(is_stay, lookup.items)) and not self._sees_all_sensitive(requester)
+
+    def _sees_all_sensitive(self, requester: Requester) -> bool:
+        return requester.purpose == "BTG" or self.rules.opens_all_sensitive(requester)
 
     async def _judged(
         self, requester: Requester, items: Sequence[ExtractedResource], labels: Sequence[_Labels], lookup: LabelLookup

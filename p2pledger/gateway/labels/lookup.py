@@ -11,7 +11,7 @@ it are labelled `UNRESOLVED`, and the other records are not affected. No lookup 
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -27,7 +27,7 @@ from p2pledger.gateway.labels.fetcher import Fetcher, Wanted, compute
 from p2pledger.gateway.labels.found import Key, key_of
 from p2pledger.gateway.labels.referrers import REFERRERS, categories_of, types_of
 from p2pledger.gateway.labels.sharing import SHARED_S_MAX, SharedLookups
-from p2pledger.gateway.labels.stays import reduce_stay
+from p2pledger.gateway.labels.stays import reduce_stay, unmarked
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.stay_searches import is_still_found
@@ -43,6 +43,7 @@ from p2pledger.health.fhir.inheritance import (
     steps_from_target,
     tells_of_visit,
 )
+from p2pledger.health.fhir.kept_marks import transfer_marks, transfers_of
 from p2pledger.health.fhir.sensitivity import Label, by_reason, has_security_label
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
@@ -253,27 +254,62 @@ class LabelLookup:
         current = {record.key: record for record in answer if record.item.around.get("type") == "searchset"}
         for record in answer:
             record.needed, record.may_be_old = Step.SHARED, record.key not in current
-        records, waiting = dict.fromkeys(answer), answer
-        while waiting:
-            waiting = await self._follow(waiting, current)
-            records.update(dict.fromkeys(waiting))
-            waiting = waiting or _with_other_identifiers([*records])
+        records = await self._with_sources(answer, current)
         if len(self._person) > 1:
             self._share_among_patients([one for one in records if one.key[0] == "Patient"])
         if self.has_failed:
             _log.warning("labels_not_resolved")
-        spread = partial(self._labels, [*records])
+        spread = partial(self._labels, records)
         labels = spread() if len(records) <= _QUICK_RECORDS else await trio.to_thread.run_sync(spread)
         return [labels[record.key] for record in answer]
+
+    async def of_place(self) -> set[Label]:
+        """Return the labels that the only item, a visit, passes on to all of its care. Check `has_failed` next."""
+        (visit,) = self._answer
+        visit.needed = Step.DIRECT
+        records = await self._with_sources([visit], {})
+        direct = [one.direct for one in records]
+        return self._graph(one.related for one in records).spread(direct, direct).labels[0]
+
+    async def _with_sources(self, heirs: list[_Record], current: dict[Key, _Record]) -> list[_Record]:
+        """Return these records, and then all that they inherit from."""
+        records, waiting = dict.fromkeys(heirs), heirs
+        while waiting:
+            waiting = await self._follow(waiting, current)
+            records.update(dict.fromkeys(waiting))
+            waiting = waiting or _with_other_identifiers([*records])
+        return [*records]
+
+    def _graph(self, records: Iterable[RecordLinks]) -> LabelGraph:
+        return LabelGraph([*records], is_wide=self._policy.is_wide, is_narrow=self._policy.is_narrow)
+
+    def _by_transfers(self, records: Sequence[_Record]) -> list[set[Label]]:
+        """Return the labels that records keep from a service which their visit has left since."""
+        kept = [set[Label]() for _ in records]
+        for visit, transfer in ((x, one) for x in records for one in transfers_of(x.item.resource)):
+            given = [{*transfer.labels} if one is visit else set() for one in records]
+            reached = self._graph(one.related for one in records).spread(given, given).labels
+            is_earlier = [transfer.follows(one.item.resource) for one in records]
+            given = [
+                labels & transfer.labels if was else set() for labels, was in zip(reached, is_earlier, strict=True)
+            ]
+            # They pass the labels on, but not to a visit that goes on, as its earlier diagnoses would.
+            related = (
+                RecordLinks(one.key[0], frozenset(), ()) if one.key[0] in VISITS and not was else one.related
+                for one, was in zip(records, is_earlier, strict=True)
+            )
+            for labels, found in zip(kept, self._graph(related).spread(given, given).labels, strict=True):
+                labels.update(found & transfer.labels)
+        return kept
 
     def _labels(self, records: Sequence[_Record]) -> Mapping[Key, tuple[str, ...]]:
         """Return the labels by type and id, and note the reduced stays.
 
         UNRESOLVED is inherited like a label, and all versions of a record share both.
         """
-        if not any(record.own or record.doubt or record.key[0] == "Binary" for record in records):
+        if not any(x.own or x.doubt or x.key[0] == "Binary" or transfer_marks(x.item.resource) for x in records):
             return {record.key: ("N",) for record in records}  # There is nothing to inherit.
-        graph = LabelGraph([x.related for x in records], is_wide=self._policy.is_wide, is_narrow=self._policy.is_narrow)
+        graph, kept = self._graph(one.related for one in records), self._by_transfers(records)
         spread = graph.spread([record.own for record in records], [record.direct for record in records])
         doubts = graph.spread(
             [{"R"} if record.doubt else set() for record in records],
@@ -281,8 +317,8 @@ class LabelLookup:
         )
         found, least, unresolved = defaultdict[Key, set[Label]](set), defaultdict[Key, set[Label]](set), set[Key]()
         for at, (record, own, doubt) in enumerate(zip(records, spread.labels, doubts.labels, strict=True)):
-            found[record.key] |= own | doubt
-            least[record.key] |= spread.reduced.get(at, own)
+            found[record.key] |= own | doubt | kept[at]
+            least[record.key] |= spread.reduced.get(at, own) | kept[at]
             if doubt:
                 unresolved.add(record.key)
 
@@ -383,7 +419,7 @@ class LabelLookup:
         policy, doubt = self._policy, None
         if policy.program is not None:
             asked = await self._fetcher.attempt(
-                partial(trio.to_thread.run_sync, policy.ask, items, abandon_on_cancel=True)
+                partial(trio.to_thread.run_sync, policy.ask, [*map(unmarked, items)], abandon_on_cancel=True)
             )
             if isinstance(asked, Fault):
                 self.has_failed, doubt = True, Step.DIRECT
@@ -391,8 +427,8 @@ class LabelLookup:
                 answers = asked
 
         def label(item: ExtractedResource, answer: Labels | None) -> _Record:
-            own = policy.own_labels(item, answer)[0]
-            direct = policy.direct_labels(item, answer, own)
+            own = policy.own_labels(content := unmarked(item), answer)[0]
+            direct = policy.direct_labels(content, answer, own)
             return _Record(item, key_of(item), item.derived(RecordLinks.of), item.derived(links), own, direct, doubt)
 
         unparsed = [item for item in items if not item.has_derived(links)]

@@ -4,14 +4,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from p2pledger.health.fhir.editing import editable, edited
-from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.inheritance import VISITS, RecordLinks
+from p2pledger.health.fhir.kept_marks import without_marks
 from p2pledger.health.fhir.reduced_stays import reduced, restored
 from p2pledger.health.fhir.spans import ExtractedResource
 
 
 @dataclass(frozen=True, slots=True)
 class ReducedStay(ExtractedResource):
-    """A stay without its sensitive diagnoses."""
+    """A stay without its sensitive diagnoses, or a visit without its marks."""
 
     original: ExtractedResource = field(kw_only=True, repr=False)
 
@@ -28,6 +29,13 @@ def is_stay(item: ExtractedResource) -> bool:
     return item.resource_type == "Encounter" and item.derived(RecordLinks.of).is_stay
 
 
+def unmarked(item: ExtractedResource) -> ExtractedResource:
+    """Return a visit without its `kept_marks`, which tell that it passes on a label, and any other record as it is."""
+    if item.resource_type not in VISITS or without_marks(item.resource) is item.resource:
+        return item
+    return _in_place_of(as_stored(item), edited({**without_marks(editable(item))}))
+
+
 def like_reduced(item: ExtractedResource) -> ExtractedResource:
     """Return a stay in a form that cannot be told from a reduced one, and any other record as it is.
 
@@ -36,7 +44,7 @@ def like_reduced(item: ExtractedResource) -> ExtractedResource:
     """
     if not is_stay(item):
         return item
-    rest = editable(item)
+    rest = {**without_marks(editable(item))}
     if isinstance(text := rest.get("text"), dict) and text.get("status") in ("generated", "extensions", "empty"):
         del rest["text"]
     return item if (new := edited(rest)).data == item.data else _in_place_of(as_stored(item), new)

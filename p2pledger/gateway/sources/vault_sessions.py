@@ -247,7 +247,7 @@ class VaultSessions:
             session.until_ms = requester.not_after_ms if session.records else 0
         session.stamp, session.merged, session.empty = listing.stamp, (empty or listing).merged, empty
         # Only a request that declares its visits and authors gets past a restriction of some.
-        is_restricted = any(one.declared or needed(one.card, one.index) for one in listed)
+        is_restricted = listing.is_restricted_here or any(one.declared or needed(one.card, one.index) for one in listed)
         session.doubts = None if is_restricted or listing.merged or empty else DoubtsReply()
 
     async def _open_empty(

@@ -45,7 +45,7 @@ from p2pledger.gateway.writes.stored import (
     meta_version,
     parse_resource,
 )
-from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
+from p2pledger.gateway.writes.unfiltered import UnfilteredRecords, has_numbers
 from p2pledger.health.fhir.editing import editable
 from p2pledger.health.fhir.filing import is_retracted
 from p2pledger.health.fhir.resources import local_id, objects_in
@@ -345,11 +345,12 @@ class Conditions:
         if patient in self._new_patients:
             return None
         page = await self.search(*condition, patient)
-        if len(page.records) > 1:
+        found = [one for one in page.items if has_numbers(one, condition[1])]
+        if len(page.records) > 1 and len(found) != 1:
             raise RequestError(AMBIGUOUS)
         if failures_among(page.warnings):  # The match, or a second one, may be among the missing records.
             raise RequestError(LOST_DUPLICATE if MERGED_UNNAMED in page.warnings else NO_UPSTREAM)
-        return next(iter(page.items), None)
+        return next(iter(found), None)
 
     async def _matches_for_source(
         self, kind: str, parameters: Parameters, patient: str | None

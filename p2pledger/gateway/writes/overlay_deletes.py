@@ -12,6 +12,7 @@ from p2pledger.gateway.errors import NO_SCOPE, NO_UPSTREAM
 from p2pledger.gateway.search.references import binaries_in
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.health.fhir.inheritance import RecordLinks
+from p2pledger.health.fhir.kept_marks import transfer_marks
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.service.http.errors import Fault, RequestError
 
@@ -51,7 +52,7 @@ class DeleteRules:
         if lookup.warnings:
             raise RequestError(NO_UPSTREAM, "the labels of a record that is to be deleted could not be looked up")
         # A file is shown only if every record that points to it is, so each of them may be what protects it.
-        if labels != ("N",) or binaries_in(item.resource, upstream.base):
+        if labels != ("N",) or transfer_marks(item.resource) or binaries_in(item.resource, upstream.base):
             raise RequestError(_PROTECTS)
         return patient
 

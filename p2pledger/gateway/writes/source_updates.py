@@ -1,19 +1,19 @@
 """Keep an update in overlay mode from lifting a protection that its writer knows nothing of.
 
-That is every update of a declared source, and any other that names no version.
+That is every update of a declared source, and any other that names no version. A transfer is noted whoever writes it.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-import structlog
-
+from p2pledger.client.times import instant
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.labels.lookup import UNRESOLVED, Labeller, LabelLookup
 from p2pledger.gateway.writes.stored import MALFORMED
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
 from p2pledger.health.fhir.editing import editable, edited
+from p2pledger.health.fhir.inheritance import VISITS, links
 from p2pledger.health.fhir.kept_inheritance import (
     dropped_parts,
     drops_links,
@@ -21,13 +21,14 @@ from p2pledger.health.fhir.kept_inheritance import (
     keep_part,
     with_all_passed_labels,
 )
-from p2pledger.health.fhir.kept_protection import keep_labels, keep_sensitivity, keep_visit
+from p2pledger.health.fhir.kept_marks import transfer_mark, transfers_of
+from p2pledger.health.fhir.kept_protection import keep_labels, keep_sensitivity, keep_values, keep_visit
+from p2pledger.health.fhir.sensitivity import Label
 from p2pledger.health.fhir.spans import ExtractedResource, Resource
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.service.http.errors import RequestError
 
 _NOT_LOOKED_UP = "the labels of a record that is to be updated could not be looked up"
-_log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,18 +55,30 @@ class ProtectedUpdate:
         own = await self._own_labels(self.earlier)
         if not (own or drops_links(self.earlier, sent)) or not (had := await self._passed_labels()):
             return sent
+        if UNRESOLVED in had and not own:  # The server's index lags, and an ordinary record must keep no link.
+            raise RequestError(NO_UPSTREAM, _NOT_LOOKED_UP)
         try:
             keep_heirs(stored, new)
-            for part in dropped_parts(stored, new):
+            for part in (one for one in dropped_parts(stored, new) if not one.is_transfer):
                 if lost := had & await self._labels_of_part(part.dropped):
                     lost -= await self._labels_of_part(part.remaining)
                 keep_part(stored, new, part, lost)
-                if lost and part.is_transfer:
-                    _log.warning("sensitive_visit_moved")
             keep_sensitivity(stored, new, own - await self._own_labels(edited(new)))
         except InvalidInput as error:
             raise RequestError(MALFORMED) from error
         return _as_changed(sent, new)
+
+    async def with_transfer(self, sent: ExtractedResource) -> ExtractedResource:
+        """Note that a visit leaves a sensitive service or ward, so that its earlier records keep the label."""
+        if sent.resource_type not in VISITS:
+            return sent
+        new, lost = editable(sent), set[Label]()
+        for part in (one for one in dropped_parts(editable(self.earlier), new) if one.is_transfer):
+            lost |= await self._labels_of_place(edited({**part.dropped}))
+        if not lost or not (lost := lost - await self._labels_of_place(sent)):
+            return sent
+        keep_values(new, "extension", [transfer_mark(lost, instant(self.upstream.query.now_ms))])
+        return edited(new)
 
     async def with_heirs(self, sent: ExtractedResource) -> ExtractedResource:
         """Keep the links by which a stay passes on a diagnosis that its writer was not shown."""
@@ -80,7 +93,15 @@ class ProtectedUpdate:
         return self.upstream.records.authoriser.labeller
 
     async def _passed_labels(self) -> set[str]:
-        return await self._all_labels(with_all_passed_labels(editable(self.earlier)))
+        former = (one.labels for one in transfers_of(self.earlier.resource))
+        return (await self._all_labels(with_all_passed_labels(editable(self.earlier)))).union(*former)
+
+    async def _labels_of_place(self, visit: ExtractedResource) -> set[Label]:
+        lookup = await self._lookup(visit)
+        labels = await lookup.of_place()
+        if lookup.has_failed:
+            raise RequestError(NO_UPSTREAM, _NOT_LOOKED_UP)
+        return labels
 
     async def _labels_of_part(self, part: Resource | None) -> set[str]:
         labels = set() if part is None else await self._all_labels(edited({**part}))
@@ -93,9 +114,12 @@ class ProtectedUpdate:
         return _known(lookup, lookup.own[0])
 
     async def _all_labels(self, item: ExtractedResource) -> set[str]:
-        merged = (await self.upstream.charts(self.patient))[1:]
-        lookup = await self._labeller.begin(self.patient, [item], "", merged=merged)
+        lookup = await self._lookup(item)
         return _known(lookup, (await lookup.complete([0]))[0])
+
+    async def _lookup(self, item: ExtractedResource) -> LabelLookup:
+        merged = (await self.upstream.charts(self.patient))[1:] if links(item) or "id" in item.resource else ()
+        return await self._labeller.begin(self.patient, [item], "", merged=merged)
 
 
 def _known(lookup: LabelLookup, labels: Sequence[str]) -> set[str]:

@@ -10,13 +10,24 @@ from dataclasses import dataclass, field, replace
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
 from p2pledger.gateway.errors import LOST_DUPLICATE, NO_SERVICE, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.labels.stays import as_stored
+from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.charts import read_if_exists, search_chart, search_type
 from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.health.fhir.kept_marks import without_marks
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.service.http.errors import RequestError
+
+
+def has_numbers(item: ExtractedResource, filters: Parameters) -> bool:
+    """Return False if a search has found a record only by a former identifier, which another record may get."""
+    stored, numbers = as_stored(item).resource, [one for one in filters if one[0] == "identifier"]
+    if not numbers or (current := without_marks(stored)) is stored:
+        return True
+    return bool(LocalSearch.of(item.resource_type, numbers).results([current], lambda one: one))
 
 
 @dataclass(slots=True)
@@ -46,7 +57,8 @@ class UnfilteredRecords:
             results = [await search_chart(upstream, (kind,), one, filters) for one in await self.charts(patient)]
         if any(failures_among(one.warnings) for one in results):
             raise RequestError(NO_UPSTREAM)
-        return self._within_token({name_of(item): item for one in results for item in one.items}.values())
+        found = {name_of(item): item for one in results for item in one.items}.values()
+        return self._within_token(one for one in found if has_numbers(one, filters))
 
     async def charts(self, patient: str) -> tuple[str, ...]:
         """Return a patient's id, and those that she is merged with."""

@@ -9,13 +9,20 @@ from dataclasses import dataclass
 from typing import Any
 
 from p2pledger.health.fhir.editing import edited
-from p2pledger.health.fhir.inheritance import VISITS, Link, links, links_in, passes_labels, steps_from_referrer
-from p2pledger.health.fhir.kept_protection import keep_sensitivity, keep_values, listed
-from p2pledger.health.fhir.resources import objects_in
+from p2pledger.health.fhir.inheritance import (
+    VISITS,
+    Link,
+    identifiers_of,
+    links,
+    links_in,
+    passes_labels,
+    steps_from_referrer,
+)
+from p2pledger.health.fhir.kept_marks import FORMER_LINK
+from p2pledger.health.fhir.kept_protection import keep_numbers, keep_sensitivity, keep_values
+from p2pledger.health.fhir.resources import listed, objects_in
 from p2pledger.health.fhir.spans import ExtractedResource, Resource
 
-FORMER_LINK = "urn:p2pledger:former-link"
-"""The extension that keeps a reference whose element has no room for it beside the new one."""
 _LEAD_TO_HEIRS = frozenset(
     {"result", "hasMember", "derivedFrom", "focus", "basedOn", "request", "specimen", "imagingStudy", "appointment"}
 )
@@ -28,8 +35,7 @@ _PLACE_OF_CARE = frozenset({"type", "location"})
 
 def drops_links(stored: ExtractedResource, new: ExtractedResource) -> bool:
     """Return whether the new version lacks a reference or an identifier along which labels could pass."""
-    identifiers = listed(new.resource, "identifier")
-    has_numbers = all(one in identifiers for one in listed(stored.resource, "identifier"))
+    has_numbers = {*identifiers_of(stored.resource)} <= {*identifiers_of(new.resource)}
     return not (has_numbers and {*links(stored)} <= {*links(new)})
 
 
@@ -45,11 +51,7 @@ def keep_heirs(stored: Resource, new: dict[str, Any]) -> None:
     """Keep a sensitive record's identifiers, by which its heirs may name it, and its own references to its heirs."""
     if not passes_labels(stored["resourceType"]):
         return
-    known = [_number(one) for one in listed(new, "identifier")]
-    if isinstance(stored.get("identifier"), list):
-        keep_values(new, "identifier", (one for one in stored["identifier"] if _number(one) not in known))
-    elif "identifier" in stored and not known:
-        new["identifier"] = stored["identifier"]
+    keep_numbers(stored, new)
     present = _targets(new)
     for name in stored:
         for value in listed(stored, name):
@@ -62,10 +64,6 @@ def keep_heirs(stored: Resource, new: dict[str, Any]) -> None:
                 new[name] = value
             else:
                 keep_values(new, "extension", ({"url": FORMER_LINK, "valueReference": one} for one in cut))
-
-
-def _number(identifier: Any) -> Any:
-    return (identifier.get("system"), identifier.get("value")) if isinstance(identifier, dict) else identifier
 
 
 def _is_heir(referrer: Resource, link: Link) -> bool:
@@ -102,7 +100,8 @@ def dropped_parts(stored: Resource, new: Resource) -> list[DroppedPart]:
     for name in (one for one in stored if one not in ("id", "meta", "text", "identifier")):
         values = listed(new, name)
         remaining = _only(new, name, new[name]) if values else None
-        is_transfer = bool(values) and (name in _PLACE_OF_CARE or not isinstance(stored[name], list))
+        is_replaced = name in _PLACE_OF_CARE or not isinstance(stored[name], list)
+        is_transfer = bool(values) and is_replaced and name != "hospitalization"
         for value in (one for one in listed(stored, name) if isinstance(one, dict) and one not in values):
             part = _only(stored, name, [value] if isinstance(stored[name], list) else value)
             parts.append(DroppedPart(part, remaining, is_transfer))
@@ -125,6 +124,8 @@ def keep_part(stored: Resource, new: dict[str, Any], part: DroppedPart, lost: Co
                 keep_values(new, name, value)
             elif not new.get(name):
                 new[name] = value
+            elif isinstance(value, dict) and isinstance(new[name], dict):
+                new[name] = value | new[name]
 
 
 def _only(resource: Resource, name: str, value: Any) -> Resource:

@@ -10,9 +10,10 @@ from typing import Any
 from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.health.fhir.compartments import class_of, further_classes
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
-from p2pledger.health.fhir.inheritance import VISITS, links_in
+from p2pledger.health.fhir.inheritance import VISITS, identifiers_of, links_in
+from p2pledger.health.fhir.kept_marks import as_former, transfer_marks
 from p2pledger.health.fhir.origins import author_references, visit_references
-from p2pledger.health.fhir.resources import objects_in
+from p2pledger.health.fhir.resources import listed, objects_in
 from p2pledger.health.fhir.sensitivity import LABELS, coding_of, explicit_marks, marks
 from p2pledger.health.fhir.spans import Resource
 from p2pledger.health.fhir.ties import tying_elements
@@ -40,6 +41,7 @@ class Restricted:
 def may_lift_restriction(stored: Resource, new: Resource) -> bool:
     """Return whether an update changes anything by which a restriction could cover the record or its parts."""
     has_moved = _changes_visit(stored, new) or _drops_author(stored, new) or _months(stored) != _months(new)
+    has_moved = has_moved or (is_cancelled_visit(new) and bool(_dropped_numbers(stored, new)))
     return has_moved or _changes_class(stored, new) or any(_dropped_links(stored, new, name) for name in _links(stored))
 
 
@@ -56,12 +58,37 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
     _keep_tags(new, codes)
     if restricted.by_class and _changes_class(stored, new) and (kept := listed(stored, "category")):
         new["category"] = [*kept, *(one for one in listed(new, "category") if one not in kept)]  # The first counts.
+    if restricted.by_visit and is_cancelled_visit(new):  # By its number, it is recognised if it is filed again.
+        keep_numbers(stored, new)
     if restricted.by_visit or restricted.by_record or VISIT in codes:
         for name in _links(stored):
             if isinstance(stored.get(name), list):
                 keep_values(new, name, _dropped_links(stored, new, name))
             elif _dropped_links(stored, new, name):
                 _keep_omitted(stored, new, [name])
+
+
+def keep_in_doubt(new: dict[str, Any]) -> None:
+    """Have a record withheld in doubt for as long as the patient hides any visit. Raises InvalidInput."""
+    _keep_tags(new, [VISIT])
+
+
+def is_cancelled_visit(resource: Resource) -> bool:
+    """Return whether a record is an Encounter that has been withdrawn."""
+    return resource["resourceType"] == "Encounter" and resource.get("status") in ("cancelled", "entered-in-error")
+
+
+def keep_numbers(stored: Resource, new: dict[str, Any]) -> None:
+    """Add the identifiers that the new version lacks, as former ones."""
+    if isinstance(stored.get("identifier"), list):
+        keep_values(new, "identifier", map(as_former, _dropped_numbers(stored, new)))
+    elif "identifier" in stored and not new.get("identifier"):
+        new["identifier"] = stored["identifier"]
+
+
+def _dropped_numbers(stored: Resource, new: Resource) -> list[Any]:
+    known = {*identifiers_of(new)}
+    return [one for one in listed(stored, "identifier") if not known.issuperset(identifiers_of({"identifier": one}))]
 
 
 def _links(resource: Resource) -> Iterable[str]:
@@ -126,8 +153,7 @@ def _overlap(months: tuple[int, int] | None, period: tuple[int, int]) -> bool:
 
 def keep_labels(stored: Resource, new: dict[str, Any]) -> None:
     """Add the security labels of the stored version. Raises InvalidInput."""
-    _keep_in_meta(new, "security", listed(stored.get("meta"), "security"))
-    _keep_in_meta(new, "tag", filter(marks, listed(stored.get("meta"), "tag")))
+    keep_security_labels(stored, new)
     keep_values(new, "securityLabel", (one for one in listed(stored, "securityLabel") if marks({"securityLabel": one})))
     if _strictness(stored) > _strictness(new):
         new["confidentiality"] = stored["confidentiality"]
@@ -135,6 +161,13 @@ def keep_labels(stored: Resource, new: dict[str, Any]) -> None:
     present = explicit_marks(new)
     parts = {name: value for name, value in stored.items() if name != "confidentiality"}
     _keep_in_meta(new, "security", (one for key, one in explicit_marks(parts).items() if key not in present))
+
+
+def keep_security_labels(stored: Resource, new: dict[str, Any]) -> None:
+    """Add the labels in another record's `meta`, and a visit's transfers. Raises InvalidInput."""
+    _keep_in_meta(new, "security", listed(stored.get("meta"), "security"))
+    _keep_in_meta(new, "tag", filter(marks, listed(stored.get("meta"), "tag")))
+    keep_values(new, "extension", transfer_marks(stored))
 
 
 def keep_visit(stored: Resource, new: dict[str, Any]) -> None:
@@ -183,12 +216,6 @@ def keep_values(parent: dict[str, Any], name: str, values: Iterable[Any]) -> Non
     present = listed(parent, name)
     if missing := [one for one in values if one not in present]:
         parent[name] = present + missing
-
-
-def listed(parent: object, name: str) -> list[Any]:
-    """Return the values of an element, whether it has none, one or a list of them."""
-    value = parent.get(name) if isinstance(parent, dict) else None
-    return [one for one in (value if isinstance(value, list) else [value]) if one is not None]
 
 
 def _strictness(resource: Resource) -> int:

@@ -33,6 +33,12 @@ def organisation_references(resource: Resource) -> tuple[str, ...]:
     return tuple(found)
 
 
+def listed(parent: object, name: str) -> list[Any]:
+    """Return the values of an element, whether it has none, one or a list of them."""
+    value = parent.get(name) if isinstance(parent, dict) else None
+    return [one for one in (value if isinstance(value, list) else [value]) if one is not None]
+
+
 def objects_in(value: Any) -> list[tuple[dict[str, Any], str]]:
     """Return every JSON object in a value, in the order of the text, each with the name of its element."""
     found: list[tuple[dict[str, Any], str]] = []

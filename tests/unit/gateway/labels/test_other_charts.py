@@ -79,8 +79,8 @@ async def test_after_a_separation_in_a_vault(tmp_path: Path) -> None:
         await take(vault, "twin", under("twin", "Encounter/visit", identifier=[number("V")]))
         assert shown(await vault.ask("GET", _CHART)) == _OWN_IDS
         with patch.object(AccessPreview, "allowed", AccessPreview._search):  # As a reader with an index file.
-            await take(vault, "twin", under("twin", "Flag/new"))
-            assert (await vault.ask("GET", "Observation?patient=twin")).status_code == 403
+            await take(vault, "twin", under("twin", "Flag/new", encounter=VISIT))
+            assert (await vault.ask("GET", "Flag?patient=twin")).status_code == 403
 
 
 @pytest.mark.parametrize(

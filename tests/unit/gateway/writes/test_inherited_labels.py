@@ -7,15 +7,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from structlog.testing import capture_logs
 
+from p2pledger.client.times import instant
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.wallet.consents import Scope
 from tests.support.health.world import PID
 from tests.unit.gateway.disclosure.test_upstream_consents import to
 from tests.unit.gateway.labels.test_belonging import diagnoses, number, record, shown
 from tests.unit.gateway.labels.test_stays import icd
-from tests.unit.gateway.place import Place, place_in
+from tests.unit.gateway.place import HOUR_MS, Place, place_in
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.vaults import ANN, VaultPlace, vault_place
 from tests.unit.gateway.writes.test_everyday_writes import AMEND, stored
@@ -193,17 +193,48 @@ async def test_an_ordinary_record_is_stored_as_it_was_sent(place: Place) -> None
         assert stored(place, name) | {"meta": None} == record(name, meta=None)
 
 
-async def test_a_move_out_of_a_sensitive_service_is_stored_and_logged(place: Place) -> None:
-    place.patient("ann")
-    place.consent("ann")
-    fill(place, record("Encounter/stay", **PSYCHIATRY, **STAY))
-    feed = program(place)
-    for service, warnings in (("Surgery", 1), ("Cardiology", 0)):
-        moved = record("Encounter/stay", serviceType={"text": service}, **STAY)
-        with capture_logs() as logs:
-            assert (await send(place, "PUT", "Encounter/stay", moved, **feed)).is_success
-        assert [one["event"] for one in logs].count("sensitive_visit_moved") == warnings
-        assert shown(await place.get("Encounter?patient=ann")) == {"stay"}
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (PSYCHIATRY, {"serviceType": {"text": "Surgery"}}),
+        ({"location": [{"location": to("Location/psychiatry")}]}, {"location": [{"location": to("Location/surgery")}]}),
+    ],
+)
+async def test_a_transfer_shows_the_stay_and_its_later_records_only(
+    ward: Place, before: Resource, after: Resource
+) -> None:
+    def result(name: str, stored_h: int, dated_h: int | None, version: str = "1") -> Resource:
+        dated = {} if dated_h is None else {"effectiveDateTime": instant(now_ms + dated_h * HOUR_MS)}
+        meta = {"lastUpdated": instant(now_ms + stored_h * HOUR_MS), "versionId": version}
+        return record(f"Observation/{name}", encounter=to("Encounter/stay"), meta=meta, **dated)
+
+    now_ms, feed, moved = ward.chain.now_ms, program(ward), record("Encounter/stay", **after, **STAY)
+    for name in ("psychiatry", "surgery"):
+        ward.behind.put({"resourceType": "Location", "id": name, "type": [{"text": name}]})
+    fill(ward, record("Encounter/stay", **before, **STAY), record("Condition/cold", encounter=to("Encounter/stay")))
+    for _ in range(2):
+        assert (await send(ward, "PUT", "Encounter/stay", moved, **feed)).is_success
+    assert (
+        await send(ward, "PATCH", "Encounter/stay", [{"op": "add", "path": "/status", "value": "onleave"}])
+    ).is_success
+    assert len(stored(ward, "Encounter/stay")["extension"]) == 1
+    earlier = result("old", -2, -2), result("planned", -2, 2), result("late", 2, -2), result("amended", 2, None, "2")
+    for one in (*earlier, result("new", 2, 2, "2"), result("undated", 2, None)):
+        ward.behind.put(one)
+    assert shown(await ward.get(HEIRS_TYPES)) == {"potassium", "new", "undated"}
+    for path in ("Encounter?patient=ann&_id=stay", "Encounter?_id=stay", "Encounter/stay", "Patient/ann/$everything"):
+        answer = await ward.get(path)
+        assert "onleave" in answer.text and not any(one in answer.text for one in ("PSY", "former", "cold")), path
+
+
+async def test_a_former_number_is_neither_shown_nor_in_the_way_of_another_record(ward: Place) -> None:
+    feed, (order, stay) = program(ward), (CASES[2], CASES[8])
+    for case in (order, stay):
+        assert (await send(ward, "PUT", case.path, case.after, **feed)).is_success
+    assert "identifier" not in (await ward.get("Encounter/i")).json()
+    another = {name: one for name, one in record("ServiceRequest/x", identifier=[number("c")]).items() if name != "id"}
+    answers = [await send(ward, "PUT", "ServiceRequest?identifier=urn:visit|c", another, **feed) for _ in range(2)]
+    assert [one.status_code for one in answers] == [201, 200]
 
 
 async def heirs_in(vault: VaultPlace) -> set[str]:
@@ -223,6 +254,7 @@ async def test_in_a_vault_an_heir_that_arrives_after_the_update_is_hidden_too(tm
             assert (first.status_code, first.headers["etag"]) == (200, again.headers["etag"]), case.path
         await vault.take(*(one.heir for one in CASES))
         assert await heirs_in(vault) == {"potassium"}
+        assert not await vault.custodian.find_numbered(PID, "ServiceRequest", ["urn:visit|c"])
 
 
 async def test_an_edit_in_a_vault_removes_only_the_labels_whose_reason_it_removes(tmp_path: Path) -> None:

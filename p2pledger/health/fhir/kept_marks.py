@@ -1,0 +1,103 @@
+"""The marks that an update leaves in a record, so that others go on inheriting its labels.
+
+One is a former identifier, by which they may name it. The other notes that a visit has left a sensitive service or
+ward: its earlier records keep that label, and the visit itself does not, so that the patient is on her new ward's list.
+A program that does not know this mark finds a sensitivity code in it, and so hides the whole visit.
+"""
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from math import inf
+from typing import Any
+
+from p2pledger.health.fhir.clinical_dates import clinical_date
+from p2pledger.health.fhir.dates import instants
+from p2pledger.health.fhir.inheritance import VISITS
+from p2pledger.health.fhir.resources import listed
+from p2pledger.health.fhir.sensitivity import Label, coding_of, marks
+from p2pledger.health.fhir.spans import Resource
+from p2pledger.primitives.errors import InvalidInput, Rejected
+
+FORMER_LINK = "urn:p2pledger:former-link"
+"""The extension that marks a former identifier, or keeps a reference whose element has no room for it."""
+FORMER_CARE = "urn:p2pledger:former-care"
+_ENDED = ("finished", "cancelled", "entered-in-error")
+_ZONES_MS = 14 * 3_600_000
+"""How far from UTC a date without a time can be."""
+
+
+@dataclass(frozen=True, slots=True)
+class Transfer:
+    """A visit's move out of a sensitive service or ward."""
+
+    labels: frozenset[Label]
+    time_ms: float
+
+    def follows(self, resource: Resource) -> bool:
+        """Return whether a record of the visit is from before the transfer, or is not known to be from after it."""
+        meta = resource.get("meta")
+        stored = self._side(next(iter(listed(meta, "lastUpdated")), None))
+        if resource["resourceType"] in VISITS:
+            end = next(iter(listed(resource.get("period"), "end")), None)
+            return resource.get("status") in _ENDED and not transfers_of(resource) and self._side(end) <= 0
+        dated = 0
+        with suppress(Rejected):
+            dated = self._side(clinical_date(resource))
+        is_new = stored > 0 and listed(meta, "versionId") == ["1"]
+        return stored < 0 or dated < 0 or not (dated > 0 or is_new)
+
+    def _side(self, date: object) -> int:
+        """Return -1 for a date before the transfer, 1 for one after it, and 0 if that cannot be told."""
+        try:
+            start, end = instants(date, "date")
+        except InvalidInput:
+            return 0
+        margin = 0 if "T" in str(date) else _ZONES_MS
+        return 1 if start - margin > self.time_ms else -1 if end + margin <= self.time_ms else 0
+
+
+def transfer_mark(labels: Iterable[Label], instant: str) -> dict[str, Any]:
+    """Return the extension that notes a transfer."""
+    parts = ({"url": "label", "valueCoding": coding_of(one)} for one in sorted(labels))
+    return {"url": FORMER_CARE, "extension": [{"url": "until", "valueInstant": instant}, *parts]}
+
+
+def transfer_marks(resource: Resource) -> list[Mapping[str, Any]]:
+    """Return a visit's extensions that note transfers."""
+    return _extensions(resource, FORMER_CARE) if resource["resourceType"] in VISITS else []
+
+
+def transfers_of(resource: Resource) -> list[Transfer]:
+    """Return a visit's transfers. One whose time is unreadable follows all records."""
+    return [Transfer(frozenset(marks(one) or {"R"}), _until_ms(one)) for one in transfer_marks(resource)]
+
+
+def _until_ms(mark: Mapping[str, Any]) -> float:
+    for one in _extensions(mark, "until"):
+        with suppress(InvalidInput):
+            return instants(one.get("valueInstant"), "until")[0]
+    return inf
+
+
+def as_former(identifier: Any) -> Any:
+    """Return an identifier that is kept only because other records may name the record by it."""
+    if not isinstance(identifier, dict) or _is_former(identifier):
+        return identifier
+    extensions = [*listed(identifier, "extension"), {"url": FORMER_LINK, "valueBoolean": True}]
+    return {**identifier, "use": "old", "extension": extensions}
+
+
+def without_marks(resource: Resource) -> Resource:
+    """Return a record without its former identifiers and its transfers, or the same object if it has none."""
+    gone = {"identifier": [*filter(_is_former, listed(resource, "identifier"))], "extension": transfer_marks(resource)}
+    rest = {name: [x for x in listed(resource, name) if x not in some] for name, some in gone.items() if some}
+    return {name: one for name, one in {**resource, **rest}.items() if one or name not in rest} if rest else resource
+
+
+def _is_former(identifier: Any) -> bool:
+    return bool(_extensions(identifier, FORMER_LINK))
+
+
+def _extensions(parent: object, url: str) -> list[Mapping[str, Any]]:
+    return [one for one in listed(parent, "extension") if isinstance(one, dict) and one.get("url") == url]
