@@ -160,7 +160,7 @@ class WalletDirectory:
 
     async def chart(self, pid: bytes) -> Chart:
         """Return the state that decides other readers' access to the owner's records."""
-        return await Charts(self.custodian, self.ledger).of(pid)
+        return await Charts(self.custodian, self.ledger).for_owner(pid)
 
 
 @asynccontextmanager

@@ -77,8 +77,9 @@ class Corrections:
             for held in self.comparison.corrected_by(item) if is_restricted else ():
                 if (new := self._corrected(changed.get(place, item), held, origins, wholes())) is not None:
                     changed[place] = new
-            if visit_numbers(item.resource) and self.comparison.is_new(item):
-                replaced = [(held, one) for held, one in visits() if may_replace(item.resource, one)]
+            if (numbers := visit_numbers(item.resource)) and self.comparison.is_new(item):
+                namesakes = (one for number in sorted(numbers) for one in visits().get(number, ()))
+                replaced = [(held, one) for held, one in namesakes if may_replace(item.resource, one)]
                 if replaced and (new := self._refiled(item, replaced, wholes() if is_restricted else {})):
                     changed[place] = new
             if place in changed:
@@ -86,11 +87,14 @@ class Corrections:
         self.count += len(changed)
         return LazySequence(lambda place: changed.get(place) or items[place], len(items))
 
-    def _visits(self) -> list[tuple[Stored, dict[str, Any]]]:
-        latest = last_versions(self.vault.chart(self.pid))
-        return [
-            (held, self._open(held)) for held in latest if held[1].resource_type == "Encounter" and not held[1].original
-        ]
+    def _visits(self) -> dict[str, list[tuple[Stored, dict[str, Any]]]]:
+        """Return the chart's visits by their numbers."""
+        found = dict[str, list[tuple[Stored, dict[str, Any]]]]()
+        for held in last_versions(self.vault.chart(self.pid)):
+            if held[1].resource_type == "Encounter" and not held[1].original:
+                for number in visit_numbers(visit := self._open(held)):
+                    found.setdefault(number, []).append((held, visit))
+        return found
 
     def _refiled(
         self, item: ExtractedResource, replaced: Sequence[tuple[Stored, dict[str, Any]]], wholes: Wholes

@@ -150,7 +150,7 @@ class ChartLists:
             merged = (Bytes16(other.pid) for height, other in held.merged if height != AFTER_EVERY_BLOCK)
             reply = structs.replace(reply, merged=tuple(merged))
         if allowed.parts:
-            return structs.replace(reply, is_restricted_here=bool(judge.hidden_by_separated(purpose)))
+            return structs.replace(reply, is_restricted_here=await self._has_tied_records(judge, purpose))
         reply = structs.replace(reply, stamp=await self._empty_stamp(judge, request.question, terms))
         refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
         card = await self._refusing_card(judge, request.question)
@@ -190,6 +190,12 @@ class ChartLists:
 
     async def _judge(self, reader: AccountKey, pid: bytes, colleague: AccountKey | None = None) -> ReaderJudge:
         return await ReaderJudge.of(self._ledger(), self._cards, pid, reader, colleague)
+
+    async def _has_tied_records(self, judge: ReaderJudge, purpose: Purpose) -> bool:
+        """Return whether a former duplicate's restriction reaches into a chart. Otherwise it must not be noticeable."""
+        if not judge.hidden_by_separated(purpose):
+            return False
+        return bool((await RecordSafeguards.of(judge, purpose, self._custodian, self._vault, self.wholes)).tied)
 
     async def _refusing_card(self, judge: ReaderJudge, request: ListAllowed) -> str | None:
         """Return the card of a consent that shuts this reader out, if the chain would not know that without it."""

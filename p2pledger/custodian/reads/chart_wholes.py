@@ -137,10 +137,8 @@ class ChartWholes:
             handles[encounter_name(_OTHERS + name)] = handles.pop(encounter_name(name))
         handles |= dict.fromkeys((copies_name(f"{kind}/{name}") for kind, name in taken), b"")
         stored = [*own, *(_renamed(one, taken) for one in theirs)]
-        found, batches = (
-            _wholes(stored, Lineage([*manifests, *others]), handles, excluded),
-            {x.batch_id for x in manifests},
-        )
+        found = _wholes(stored, Lineage([*manifests, *others]), handles, excluded)
+        batches = {one.batch_id for one in manifests}
         certain = (ref for ref, wholes in found.items() if any(not one.is_in_doubt for one in wholes))
         return {ref: found[ref] for ref in certain if ref.batch_id in batches}, stored
 

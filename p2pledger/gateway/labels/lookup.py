@@ -265,11 +265,18 @@ class LabelLookup:
 
     async def of_place(self) -> set[Label]:
         """Return the labels that the only item, a visit, passes on to all of its care. Check `has_failed` next."""
-        (visit,) = self._answer
-        visit.needed = Step.DIRECT
-        records = await self._with_sources([visit], {})
+        records = await self._with_direct_sources()
         direct = [one.direct for one in records]
         return self._graph(one.related for one in records).spread(direct, direct).labels[0]
+
+    async def of_former_place(self) -> set[Label]:
+        """Return the labels that the only item keeps from a service which its visit has left. Check `has_failed`."""
+        return self._by_transfers(await self._with_direct_sources())[0]
+
+    async def _with_direct_sources(self) -> list[_Record]:
+        (record,) = self._answer
+        record.needed = Step.DIRECT
+        return await self._with_sources([record], {})
 
     async def _with_sources(self, heirs: list[_Record], current: dict[Key, _Record]) -> list[_Record]:
         """Return these records, and then all that they inherit from."""

@@ -46,6 +46,10 @@ class Charts:
         """Return a patient's chart, under the restrictions of the `linked` identities too."""
         return (await self.find(DescribePatient(pid), linked))[1]
 
+    async def for_owner(self, pid: bytes) -> Chart:
+        """Return a chart to the patient herself, whom the custodian does not tell of her former duplicates."""
+        return replace((await self._from_node(DescribePatient(pid), ()))[1], load=partial(self.for_owner, pid))
+
     async def find(self, patient: _Patient, linked: Sequence[bytes] = ()) -> tuple[bytes | None, Chart]:
         """Return a patient's pid and chart. An unknown patient takes the same steps, and has no pid and no consents."""
         changes = self._unrecorded.snapshot()  # First, because a change is forgotten once the database has it.
@@ -59,7 +63,11 @@ class Charts:
 
     async def _load(self, patient: _Patient, others: Sequence[Chart] = ()) -> tuple[bytes | None, Chart]:
         """Load a chart. `others` are those of duplicates that the custodian's database lacks."""
-        return await self._from_copy(patient, others) or await self._from_node(patient, others)
+        if (found := await self._from_copy(patient, others)) is not None:
+            return found
+        pid, chart = await self._from_node(patient, others)
+        names = await self._custodian.chart_names(patient)
+        return pid, chart if names is None else replace(chart, ever_merged=names.ever_merged)
 
     async def _from_copy(self, patient: _Patient, others: Sequence[Chart]) -> tuple[bytes | None, Chart] | None:
         copy, fresh = self._copy, None
@@ -107,11 +115,7 @@ class Charts:
         judge = PatientJudge.on_reply(
             custodian.check_policies, held, _named(found.cards, found.merged_names, others), self._ledger
         )
-        chart, names = (
-            self._chart(judge, found.cards, is_waiting=found.is_waiting),
-            await custodian.chart_names(patient),
-        )
-        return found.pid, replace(chart, ever_merged=() if names is None else names.ever_merged)
+        return found.pid, self._chart(judge, found.cards, is_waiting=found.is_waiting)
 
     async def id_in(self, system: str, pid: bytes) -> str | None:
         """Return a patient's id on a FHIR server. Like the other names, it outlasts an outage of the custodian."""

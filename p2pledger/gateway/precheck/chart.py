@@ -110,6 +110,7 @@ class Chart:
     has_cached_names: bool = False
     """Whether the custodian service was down, so that the ids of her merged charts may be out of date."""
     ever_merged: Sequence[bytes] = ()
+    """The identities that are or once were merged with this one."""
     _extents: dict[Hashable, tuple[str, str]] = field(default_factory=dict, compare=False, repr=False)
 
     @property

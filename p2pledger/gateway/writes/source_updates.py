@@ -21,7 +21,7 @@ from p2pledger.health.fhir.kept_inheritance import (
     keep_part,
     with_all_passed_labels,
 )
-from p2pledger.health.fhir.kept_marks import transfer_mark, transfers_of
+from p2pledger.health.fhir.kept_marks import may_seem_later, transfer_mark, transfers_of
 from p2pledger.health.fhir.kept_protection import keep_labels, keep_sensitivity, keep_values, keep_visit
 from p2pledger.health.fhir.sensitivity import Label
 from p2pledger.health.fhir.spans import ExtractedResource, Resource
@@ -71,7 +71,7 @@ class ProtectedUpdate:
     async def with_transfer(self, sent: ExtractedResource) -> ExtractedResource:
         """Note that a visit leaves a sensitive service or ward, so that its earlier records keep the label."""
         if sent.resource_type not in VISITS:
-            return sent
+            return await self._before_transfer(sent)
         new, lost = editable(sent), set[Label]()
         for part in (one for one in dropped_parts(editable(self.earlier), new) if one.is_transfer):
             lost |= await self._labels_of_place(edited({**part.dropped}))
@@ -91,6 +91,19 @@ class ProtectedUpdate:
     @property
     def _labeller(self) -> Labeller:
         return self.upstream.records.authoriser.labeller
+
+    async def _before_transfer(self, sent: ExtractedResource) -> ExtractedResource:
+        """Label a record that only its dates tie to a former ward, if the update could make it look later."""
+        names_visit = any(one.kind in (None, *VISITS) for one in links(self.earlier))
+        if not (names_visit and may_seem_later(self.earlier.resource, sent.resource)):
+            return sent
+        lookup, new = await self._lookup(self.earlier), editable(sent)
+        kept = _known(lookup, [*await lookup.of_former_place()])
+        try:
+            keep_sensitivity(self.earlier.resource, new, kept)
+        except InvalidInput as error:
+            raise RequestError(MALFORMED) from error
+        return _as_changed(sent, new)
 
     async def _passed_labels(self) -> set[str]:
         former = (one.labels for one in transfers_of(self.earlier.resource))

@@ -23,6 +23,8 @@ FORMER_LINK = "urn:p2pledger:former-link"
 """The extension that marks a former identifier, or keeps a reference whose element has no room for it."""
 FORMER_CARE = "urn:p2pledger:former-care"
 _ENDED = ("finished", "cancelled", "entered-in-error")
+_MADE = ("authoredOn", "created", "recordedDate")
+"""The elements that say when a record was made. An order's clinical date can be much later."""
 _ZONES_MS = 14 * 3_600_000
 """How far from UTC a date without a time can be."""
 
@@ -41,9 +43,7 @@ class Transfer:
         if resource["resourceType"] in VISITS:
             end = next(iter(listed(resource.get("period"), "end")), None)
             return resource.get("status") in _ENDED and not transfers_of(resource) and self._side(end) <= 0
-        dated = 0
-        with suppress(Rejected):
-            dated = self._side(clinical_date(resource))
+        dated = min(map(self._side, _dates(resource)), default=0)
         is_new = stored > 0 and listed(meta, "versionId") == ["1"]
         return stored < 0 or dated < 0 or not (dated > 0 or is_new)
 
@@ -55,6 +55,28 @@ class Transfer:
             return 0
         margin = 0 if "T" in str(date) else _ZONES_MS
         return 1 if start - margin > self.time_ms else -1 if end + margin <= self.time_ms else 0
+
+
+def may_seem_later(stored: Resource, new: Resource) -> bool:
+    """Return whether an update could make a record from before a transfer look like one from after it."""
+    before, after = (_first_ms(_dates(one), -inf) for one in (stored, new))
+    return after > min(before, _first_ms(listed(stored.get("meta"), "lastUpdated"), inf))
+
+
+def _dates(resource: Resource) -> list[object]:
+    """Return a record's clinical date, and the dates on which it says that it was made."""
+    found = [one for name in _MADE for one in listed(resource, name)]
+    with suppress(Rejected):
+        found.append(clinical_date(resource))
+    return [*filter(None, found)]
+
+
+def _first_ms(dates: Iterable[object], default: float) -> float:
+    starts = list[float]()
+    for date in dates:
+        with suppress(InvalidInput):
+            starts.append(instants(date, "date")[0])
+    return min(starts, default=default)
 
 
 def transfer_mark(labels: Iterable[Label], instant: str) -> dict[str, Any]:
@@ -74,10 +96,7 @@ def transfers_of(resource: Resource) -> list[Transfer]:
 
 
 def _until_ms(mark: Mapping[str, Any]) -> float:
-    for one in _extensions(mark, "until"):
-        with suppress(InvalidInput):
-            return instants(one.get("valueInstant"), "until")[0]
-    return inf
+    return _first_ms((one.get("valueInstant") for one in _extensions(mark, "until")), inf)
 
 
 def as_former(identifier: Any) -> Any:

@@ -717,7 +717,7 @@ class ChangedReply(Record, frozen=True, tag=201):
     is_restricted_here: bool = False
     """If the list is empty: whether that may be due to a restriction that follows a review, which the chain does not
     know. The request that logs the refusal must then be one that the chain denies anyway. Otherwise: whether the
-    restriction of a former duplicate may withhold records, so that the reader should ask for `ListDoubts`."""
+    restriction of a former duplicate withholds records, so that the reader should ask for `ListDoubts`."""
     merged: tuple[Bytes16, ...] = ()
     """If the list is not empty: the identities that the chain has merged with this one."""
 

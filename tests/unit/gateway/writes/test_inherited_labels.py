@@ -227,6 +227,28 @@ async def test_a_transfer_shows_the_stay_and_its_later_records_only(
         assert "onleave" in answer.text and not any(one in answer.text for one in ("PSY", "former", "cold")), path
 
 
+async def test_a_correction_does_not_move_a_record_past_a_transfer(place: Place) -> None:
+    before, after = (instant(place.chain.now_ms + hours * HOUR_MS) for hours in (-2, 2))
+    feed, stay = program(place), to("Encounter/stay")
+    order = record("ServiceRequest/planned", encounter=stay, occurrenceDateTime=after)
+    signed, note = order | {"id": "signed", "authoredOn": before}, letter("note", stay) | {"date": before}
+    later = record("Observation/later", encounter=stay, effectiveDateTime=after)
+    place.patient("ann")
+    place.consent("ann")
+    fill(place, record("Encounter/stay", **PSYCHIATRY, **STAY), later | {"meta": {"lastUpdated": after}})
+    fill(place, *(one | {"meta": {"lastUpdated": before}} for one in (order, signed, note)))
+    moved = record("Encounter/stay", serviceType={"text": "Surgery"}, **STAY)
+    assert (await send(place, "PUT", "Encounter/stay", moved, **feed)).is_success
+    corrections = order | {"status": "revoked"}, signed | {"status": "revoked"}, note | {"date": after}
+    for one in (*corrections, later | {"effectiveDateTime": instant(place.chain.now_ms + 3 * HOUR_MS)}):
+        path = f"{one['resourceType']}/{one['id']}"
+        assert (await send(place, "PUT", path, one, **feed)).is_success
+        new = stored(place, path)
+        place.behind.put(new | {"meta": new["meta"] | {"lastUpdated": after}})
+    assert shown(await place.get(HEIRS_TYPES)) == {"later"}
+    assert "security" not in stored(place, "ServiceRequest/signed")["meta"]
+
+
 async def test_a_former_number_is_neither_shown_nor_in_the_way_of_another_record(ward: Place) -> None:
     feed, (order, stay) = program(ward), (CASES[2], CASES[8])
     for case in (order, stay):
