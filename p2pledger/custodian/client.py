@@ -36,6 +36,7 @@ from p2pledger.records.wire.custodian_wire import (
     CorrectRecord,
     CosignedReply,
     CosignEmergency,
+    CreateRecords,
     DescribeChart,
     DescribeChartOf,
     DescribeReader,
@@ -178,7 +179,15 @@ _FIRST = Nonce(1)
 _UPGRADE_S = 60.0
 """How long to avoid newer requests before testing whether an old custodian service has been upgraded."""
 R = TypeVar(
-    "R", bound=EnrolmentReply | ChangedReply | StaffReply | JudgeAnswer | SharedIdsReply | SearchReply | DoubtsReply
+    "R",
+    bound=EnrolmentReply
+    | ChangedReply
+    | StaffReply
+    | JudgeAnswer
+    | SharedIdsReply
+    | SearchReply
+    | DoubtsReply
+    | TakenReply,
 )
 StaffKind = Literal["practitioner", "service"]
 """The kinds of staff: people, and programs that sign in on their own."""
@@ -419,7 +428,8 @@ class CustodianClient:
         | StaffRequest
         | FindSharedIds
         | SearchRequest
-        | ListDoubts,
+        | ListDoubts
+        | CreateRecords,
         kind: type[R],
         reader: SigningKey | None = None,
     ) -> R | None:
@@ -495,6 +505,14 @@ class CustodianClient:
         """Ingest records atomically: label, encrypt and commit them. It is safe to retry after Unavailable."""
         named = tuple((name, Bytes16(pid)) for name, pid in patients)
         return (await self.links.ask(self.address, TakeIn(data, named, source), TakenReply)).records
+
+    async def create(
+        self, data: bytes, patients: Sequence[tuple[str, bytes]], request: bytes
+    ) -> tuple[TakenRecord, ...]:
+        """Like `take_in`, for the new records of the client's request that has this hash (`CreateRecords`)."""
+        records = TakeIn(data, tuple((name, Bytes16(pid)) for name, pid in patients))
+        reply = await self._ask_if_supported(CreateRecords(records, request), TakenReply)
+        return await self.take_in(data, patients) if reply is None else reply.records
 
     async def take_file_part(
         self, data: bytes, name: str, records: bytes, patients: Sequence[tuple[str, bytes]]
@@ -730,6 +748,8 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
+    if isinstance(request, CreateRecords):
+        return 7
     if isinstance(request, EnrolForRead | ListHolders):
         return 6
     if isinstance(request, PreviewLinks):

@@ -83,12 +83,22 @@ def prepare_document(
     Pass the patient's chart as `standing` if the document may be a new version of one in it. Documents are matched by
     id, or else by their bytes. Pass `judged` if its labels are known.
     """
-    part = ChartPart((item,), OriginResolver.of(()), sha256(item.data), False)
+    part = _part_of(item)
     part = replace(part, judged=judged or judge(part, origin, patient))
     if standing is not None:
         is_begun = standing.has(batch_id_of(part, origin, patient))  # Also true for a return to an old version.
         part = next(standing.portions(part, is_begun=is_begun), part)
     return prepare_part(part, origin, patient)
+
+
+def was_erased(vault: Vault, item: ExtractedResource, origin: IngestContext, patient: Patient) -> bool:
+    """Return whether a document with these bytes has been erased from the patient's chart."""
+    batch_id = batch_id_of(_part_of(item), origin, patient)
+    return vault.has_batch(batch_id) and bool(vault.manifest(batch_id).erased)
+
+
+def _part_of(item: ExtractedResource) -> ChartPart:
+    return ChartPart((item,), OriginResolver.of(()), sha256(item.data), False)
 
 
 async def commit_document(

@@ -18,7 +18,7 @@ from p2pledger.custodian.ingest.chain_steps import (
     register_replica_holders,
     undeposited_versions,
 )
-from p2pledger.custodian.ingest.documents import ingest_document
+from p2pledger.custodian.ingest.documents import ingest_document, was_erased
 from p2pledger.custodian.ingest.fhir_patients import IncomingPatient, Mismatch, chart_mismatch
 from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.merged_charts import locked_charts
@@ -119,6 +119,11 @@ class FileIngest:
 
         made, receipt = connection.ask(connection.organisation().account, commit)
         self.operator.show_document(made, receipt, heirs)
+        if was_erased(vault, item, origin, patient):
+            connection.session.say(
+                "warning: this file had been erased from the patient's chart, and is now stored again. "
+                "If that was not intended, erase it again with 'erase request'"
+            )
         if self.one_time:
             versions = undeposited_versions(connection, vault, [patient.pid, *heirs.merged_charts])
             deposit_all(connection, vault, [made.operation.batch_id, *versions])

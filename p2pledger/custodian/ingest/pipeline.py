@@ -15,7 +15,7 @@ from p2pledger.custodian.ingest.corrections import Corrections
 from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.merged_charts import locked_charts
-from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartComparison
+from p2pledger.custodian.ingest.reingest import ERASED_BEFORE, OLDER_VERSION, ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.ingest.stay_copies import StayCopies
@@ -49,6 +49,8 @@ class IngestRun:
         """The incoming records of the last chart, and their labels."""
         self.committed: list[tuple[RecordBatch, Receipt]] = []
         self._refusal: Refused | Rejected | None = None
+        self._has_left_out = False
+        """Whether a record was skipped although the chart does not have it in that form."""
         self.known: list[bytes] = []
         """The batches that were already on the ledger."""
         self.restricted = self.unjudged = 0
@@ -66,8 +68,9 @@ class IngestRun:
     async def take(self, ledger: LedgerClient, people: Mapping[str, Patient], progress: Progress = silent) -> None:
         """Ingest the charts of these patients, keyed by FHIR id, and count all other records as left out.
 
-        A batch that is already on the ledger is skipped. If all of them are, the E_DUP refusal is raised. Otherwise
-        this raises what `keep_and_commit` raises, and batches that were committed before the error stay committed.
+        A batch that is already on the ledger is skipped, unless its records have later versions. If all of them are
+        skipped, the E_DUP refusal is raised. Otherwise this raises what `keep_and_commit` raises, and batches that were
+        committed before the error stay committed.
         """
         charts = self._charts
         total, done = sum(map(charts.records, people)), 0
@@ -88,7 +91,7 @@ class IngestRun:
             self.kept_restricted += corrections.count
             done += charts.records(name)
             progress(done, total)
-        if self._refusal is not None and not self.committed and not self.unchanged:
+        if self._refusal is not None and not (self.committed or self.unchanged or self._has_left_out):
             raise self._refusal
         for name in charts.patients:
             if name not in people:
@@ -104,11 +107,14 @@ class IngestRun:
     ) -> None:
         batch_id = batch_id_of(part, self._origin, patient)
         is_begun = await trio.to_thread.run_sync(self._vault.has_batch, batch_id)
-        if is_begun and await self._commit_again(ledger, batch_id) == len(part.items):  # Do not encrypt twice.
+        is_whole = is_begun and await self._commit_again(ledger, batch_id) == len(part.items)
+        if is_whole and not standing.has_later_versions(batch_id):  # Do not encrypt twice.
             return
         judged = await self._judged(ledger, part, patient, standing)
         portions = standing.portions(replace(part, judged=judged), is_begun=is_begun)
         while (portion := await trio.to_thread.run_sync(next, portions, None)) is not None:
+            if is_begun and standing.has_erasures and not (portion := self._without_new(portion)).taken:
+                continue
             await self._demand_committed(ledger, {ref.batch_id for _, ref in portion.taken or () if ref is not None})
             prepared = await trio.to_thread.run_sync(prepare_part, portion, self._origin, patient, progress)
             with self._passing_over(prepared.operation.batch_id):
@@ -116,6 +122,14 @@ class IngestRun:
                 self._count(prepared.manifest, receipt)
                 self.unjudged += prepared.unjudged
             await trio.to_thread.run_sync(standing.add, prepared.manifest)
+
+    def _without_new(self, portion: ChartPart) -> ChartPart:
+        """Leave out the records that the chart lacks. An erasure keeps no trace by which to tell which it has taken."""
+        taken = portion.taken or ()
+        for place in (place for place, earlier in taken if earlier is None):
+            self._charts.leave_out(ERASED_BEFORE, portion.items[place].place)
+            self._has_left_out = True
+        return replace(portion, taken=[one for one in taken if one[1] is not None])
 
     async def _commit_again(self, ledger: LedgerClient, batch_id: bytes) -> int:
         """Commit a batch that an earlier run stored from the same files, and return its number of records."""
@@ -169,6 +183,7 @@ class IngestRun:
         self.unclear += standing.unclear
         for place in standing.older:
             self._charts.leave_out(OLDER_VERSION, place)
+            self._has_left_out = True
 
 
 def _from(progress: Progress, before: int, total: int, done: int, _: int) -> None:

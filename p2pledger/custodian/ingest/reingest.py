@@ -10,7 +10,7 @@ protocol version supports record versions. Otherwise it is stored as a separate 
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import lru_cache, reduce
@@ -36,6 +36,8 @@ REVISIONS_IN_BATCH = 2 * limits.REVISIONS_MAX
 """The most new versions in a batch, so that the batch and what it supersedes fit into one transaction."""
 OLDER_VERSION = "an older version of a record that the chart has"
 """The reason under which a record is left out because the chart has a newer version of it."""
+ERASED_BEFORE = "a record that has left the chart since these files were ingested, as by an erasure"
+"""The reason under which a record is left out because repeating an ingest must not bring it back."""
 _CACHED_BATCHES = 4
 
 Taken = tuple[int, RecordRef | None]
@@ -71,6 +73,7 @@ class ChartComparison:
         self.relied_on: set[bytes] = set()
         """The batches that hold the records which were not ingested again."""
         self.has_sensitive_visits = False
+        self.has_erasures = False
         self._vault, self._pid, self._origin = vault, pid, origin
         self._opened = lru_cache(_CACHED_BATCHES)(self._open_batch)
         self._knows_versions = knows_versions
@@ -93,6 +96,18 @@ class ChartComparison:
     def has(self, batch_id: bytes) -> bool:
         """Check whether a batch is in the chart."""
         return batch_id in self._batches
+
+    def has_later_versions(self, batch_id: bytes) -> bool:
+        """Check whether any record of a batch has been superseded."""
+        return any(one == batch_id for one, _ in self._superseded)
+
+    def first_batches(self, items: Sequence[ExtractedResource]) -> set[bytes]:
+        """Return the batches that have the first version of a record with the type and id of one of these."""
+        found = set[bytes]()
+        for item in items:
+            for held in self._versions((item.resource_type, self._origin.known_by(item, self._pid))):
+                found |= set() if held.entry.index in held.manifest.revisions else {held.ref.batch_id}
+        return found
 
     def add(self, manifest: Manifest) -> None:
         """Add a batch that was just ingested."""
@@ -132,6 +147,7 @@ class ChartComparison:
     def _enter(self, manifest: Manifest) -> None:
         number = len(self._batches)
         self._batches.append(manifest.batch_id)
+        self.has_erasures |= bool(manifest.erased)
         self._superseded |= {(ref.batch_id, ref.index) for ref in manifest.superseded}
         for entry in manifest.entries:
             self.has_sensitive_visits |= entry.resource_type == "Encounter" and entry.labels != ("N",)
@@ -151,10 +167,13 @@ class ChartComparison:
 
     def _held(self, name: tuple[str, str]) -> Iterator[_StoredRecord]:
         """Yield the records with this type and name that have not been superseded."""
+        return self._versions(name, self._superseded)
+
+    def _versions(self, name: tuple[str, str], skipped: Collection[tuple[bytes, int]] = ()) -> Iterator[_StoredRecord]:
         places = self._places.get(hash(name), ())
         for place in places if isinstance(places, tuple) else (places,):
             batch_id, index = self._batches[place >> 32], place & 0xFFFFFFFF
-            if (batch_id, index) not in self._superseded:
+            if (batch_id, index) not in skipped:
                 held = self._opened(batch_id).get(index)
                 if held is not None and (held.entry.resource_type, held.entry.resource_id) == name:
                     yield held

@@ -66,7 +66,7 @@ from p2pledger.health.wire.api import ConsentsReply, GetConsents
 from p2pledger.health.wire.dry_run_api import CheckPolicies
 from p2pledger.home.store_settings import Location
 from p2pledger.primitives.codec import Record, encode
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.own_keys import with_keys
@@ -80,6 +80,7 @@ from p2pledger.records.wire.custodian_wire import (
     CheckStaffList,
     CorrectRecord,
     CosignEmergency,
+    CreateRecords,
     CustodianRequest,
     DescribeChart,
     DescribeChartOf,
@@ -209,6 +210,7 @@ from p2pledger.records.wire.wire import Answer, Done, FetchRecords, RecordsReply
 from p2pledger.wallet.keyring import OrganisationWallet
 
 T = TypeVar("T")
+_Write: TypeAlias = TakeIn | CreateRecords | TakeFilePart | ReviseRecord | CorrectRecord | PatchRecord | FindNumbered
 _Listing: TypeAlias = ListAllowed | ListChanged | ListPage | ListVersions | FindCosigners
 
 
@@ -402,7 +404,15 @@ class CustodianDispatcher:
             case ListIdentifiers():
                 named = await self._look_up(self._directory.all_identifiers, request.system, request.value)
                 return IdentifiersReply(tuple(named))
-            case TakeIn() | TakeFilePart() | ReviseRecord() | CorrectRecord() | PatchRecord() | FindNumbered():
+            case (
+                TakeIn()
+                | CreateRecords()
+                | TakeFilePart()
+                | ReviseRecord()
+                | CorrectRecord()
+                | PatchRecord()
+                | FindNumbered()
+            ):
                 return await self._handle_write(request)
             case Enrol() | CheckStaffList() | FindStaff() | CosignEmergency():
                 return await self._handle_staff(request)
@@ -540,10 +550,20 @@ class CustodianDispatcher:
             raise Rejected(Code.E_ROLE, "this is not the current key of a patient")
         return PatientKeyReply(patient.did, patient.box)
 
-    async def _handle_write(
-        self, request: TakeIn | TakeFilePart | ReviseRecord | CorrectRecord | PatchRecord | FindNumbered
-    ) -> TakenReply:
+    async def _handle_write(self, request: _Write) -> TakenReply:
+        try:
+            return await self._write(request)
+        except InvalidInput as error:
+            if isinstance(error, Rejected) or not isinstance(request, CreateRecords | CorrectRecord | PatchRecord):
+                raise
+            # The port would send E_FORMAT, which tells a gateway that the service is too old for these requests.
+            raise Rejected(Code.E_FHIR_INVALID, str(error)) from error
+
+    async def _write(self, request: _Write) -> TakenReply:
         match request:
+            case CreateRecords():
+                await self.patients.send_enrolments([pid for _, pid in request.records.patients])
+                return await self._intake.take(request.records, request.request)
             case TakeIn():
                 await self.patients.send_enrolments([pid for _, pid in request.patients])
                 return await self._intake.take(request)

@@ -114,7 +114,7 @@ _TABLE = (
     (ListPriorities, OWN | PATIENT, ANSWERED),
     (wire.FindSharedIds, OWN | PARTNER, FAILS),
     (wire.TakeIn | wire.TakeFilePart | wire.ReviseRecord | wire.NameHandles | wire.ShowAccess, OWN, FAILS),
-    (wire.CorrectRecord | wire.PatchRecord | wire.FindNumbered | wire.FindUnretracted, OWN, FAILS),
+    (wire.CreateRecords | wire.CorrectRecord | wire.PatchRecord | wire.FindNumbered | wire.FindUnretracted, OWN, FAILS),
     # Consents
     (wire.DescribeChart | DescribePatient | DescribeConsents, OWN | PATIENT, ANSWERED),
     (wire.ListCards | ListReaderNotes | DescribeEffects | PreviewEffects | NameVisits, OWN | PATIENT, ANSWERED),

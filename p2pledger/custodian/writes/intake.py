@@ -1,7 +1,8 @@
 """Ingest records from a gateway atomically: label, encrypt and store them, and commit to them in one transaction.
 
 The same records always give the same batch ids. A request that is retried after a lost reply therefore resumes its
-earlier work and gets the same reply. Stored records that inherit from the new ones are relabelled first (`heirs`).
+earlier work and gets the same reply, unless its records have changed since (`repeats`). Stored records that inherit
+from the new ones are relabelled first (`heirs`).
 """
 
 from collections import defaultdict
@@ -40,6 +41,7 @@ from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.writes.intake_checks import check_new_documents, check_revised_document
 from p2pledger.custodian.writes.misfiled_records import MisfiledRecords
 from p2pledger.custodian.writes.next_versions import LostVersions, NextVersion, NextVersions
+from p2pledger.custodian.writes.repeats import Repeats
 from p2pledger.health import state_keys
 from p2pledger.health.fhir.file_contents import part_ids, without_content
 from p2pledger.health.fhir.meta import with_meta
@@ -107,8 +109,8 @@ class RecordIntake:
     wholes: ChartWholes | None = None
     """The service's cache of links, if it has one."""
 
-    async def take(self, request: TakeIn) -> TakenReply:
-        """Ingest a request's records.
+    async def take(self, request: TakeIn, created_by: bytes | None = None) -> TakenReply:
+        """Ingest a request's records. `created_by` is the hash in `CreateRecords`.
 
         Raises Rejected, Refused or InvalidInput if nothing was ingested, and Unavailable if the outcome is unknown.
         """
@@ -116,7 +118,7 @@ class RecordIntake:
             charts = await trio.to_thread.run_sync(_read, request)
             patients = {name: await self._patient(pid) for name, pid in request.patients}
             context = await self._ingest_context(request, list(patients.values()), merged)
-            found = await trio.to_thread.run_sync(self._plan_batches, charts, patients, context)
+            found = await trio.to_thread.run_sync(self._plan_batches, charts, patients, context, created_by)
             await self._relabel_heirs(found, context)
             await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
@@ -315,8 +317,10 @@ class RecordIntake:
         context = await ingest_context(ledger, self.vault, self.custodian, policy, patients, capsules, request.source)
         return replace(context, merged=merged)
 
-    def _plan_batches(self, charts: Charts, patients: dict[str, Patient], context: IngestContext) -> _PlannedBatches:
-        found, by_person = _PlannedBatches(), defaultdict[bytes, list[_Incoming]](list)
+    def _plan_batches(
+        self, charts: Charts, patients: dict[str, Patient], context: IngestContext, created_by: bytes | None
+    ) -> _PlannedBatches:
+        found, by_person, repeats = _PlannedBatches(), defaultdict[bytes, list[_Incoming]](list), Repeats(self.vault)
         for name in charts.patients:
             patient = patients[name]
             comparison = ChartComparison(self.vault, patient.pid, context, knows_versions=context.tells_reasons)
@@ -327,13 +331,20 @@ class RecordIntake:
             for part in parts:
                 described = (item.resource for item in part.items if item.resource_type == "Patient")
                 found.names |= dict.fromkeys(identifiers_in(described), person)
-                batch_id = batch_id_of(part, context, patient)
-                if self.vault.has_batch(batch_id):
-                    found.batches.append(batch_id)
-                    continue
-                check_new_documents(self.vault, patient.pid, part.items)
-                first_pid = min([patient.pid, *context.merged[patient.pid]])
-                by_person[first_pid].append(_Incoming(patient, part, comparison))
+                as_requested = part if created_by is None else replace(part, digest=sha256(created_by + name.encode()))
+                batches = {batch_id_of(one, context, patient) for one in (part, as_requested)}
+                earlier = {*filter(self.vault.has_batch, batches)}
+                if created_by is not None and (earlier := earlier | comparison.first_batches(part.items)):
+                    repeats.add_created(patient.pid, earlier, part.items)
+                elif earlier:
+                    repeats.add_ingested(patient.pid, min(earlier), part.items)
+                else:
+                    repeats.add_new(part.items)
+                    check_new_documents(self.vault, patient.pid, part.items)
+                    first_pid = min([patient.pid, *context.merged[patient.pid]])
+                    by_person[first_pid].append(_Incoming(patient, as_requested, comparison))
+                found.batches += sorted(earlier)
+        repeats.require_unchanged(may_refile=created_by is not None)
         arriving = dict[bytes, list[ExtractedResource]]()
         for incoming in by_person.values():
             self._plan_person(incoming, context, found)

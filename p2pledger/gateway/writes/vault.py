@@ -1,7 +1,8 @@
 """Write to the vault: single records, new versions, and transaction Bundles, which are stored whole or not at all.
 
 A record's id is derived from the request. A repeated request therefore stores nothing twice and gets the same answer,
-and no request can choose the id of an existing record.
+and no request can choose the id of an existing record. If its records have been retracted since, it files them anew.
+After any other change, or an erasure, it is refused.
 """
 
 import re
@@ -76,7 +77,10 @@ from p2pledger.primitives.json_text import read_members
 from p2pledger.records.wire.custodian_wire import (
     ABOUT_ANOTHER_PERSON,
     BAD_PATCH,
+    CHANGED_SINCE,
+    ERASED_SINCE,
     NUMBER_OF_ANOTHER,
+    RETRACTED_SINCE,
     SUBMITTED_BEFORE,
     VISIT_OF_ANOTHER,
     PatchRecord,
@@ -97,7 +101,23 @@ _FILTERED_SCOPE = Fault(403, "forbidden", "To update a record in a vault, a sour
 _OTHER_CUSTODIAN = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
 _OTHER_PATIENT = Fault(400, "invalid", "The record is about another patient than the one whose chart is being changed.")
 _STORED_FILE = Fault(405, "not-supported", "This document was stored as a file. Change it with 'record document'.")
+_CHANGED = Fault(
+    409,
+    "conflict",
+    "This request was stored before, and a record of it has been changed since. Nothing was stored. To go back to this "
+    "content, update that record. To file a separate record, give it another identifier.",
+)
+_ERASED = Fault(
+    409,
+    "conflict",
+    "This request was stored before, and a record of it has been erased since. Nothing was stored. If it must be filed "
+    "again in spite of the erasure, give it another identifier.",
+)
+_RETRACTED = replace(_CHANGED, text="These records have been filed and retracted too often. Give them new identifiers.")
 _REFUSALS = {
+    CHANGED_SINCE: _CHANGED,
+    ERASED_SINCE: _ERASED,
+    RETRACTED_SINCE: _RETRACTED,
     ABOUT_ANOTHER_PERSON: OTHER_PERSON,
     NUMBER_OF_ANOTHER: OTHERS_NUMBER,
     VISIT_OF_ANOTHER: OTHERS_VISIT,
@@ -107,6 +127,8 @@ _log = structlog.get_logger()
 _CACHED_S, _RETRY_S = 60.0, 1.0
 _REFERENCES_MAX = 64
 """The most records that one request may refer to, because each is opened to check that it is visible."""
+_REFILINGS_MAX = 8
+"""How often the same request can be filed anew after a retraction. Each time costs its repeats another attempt."""
 _OUTDATED = frozenset({Code.E_STATE, Code.E_NOT_FOUND, Code.E_ERASED})
 """The codes with which the custodian says that a version is no longer the latest."""
 
@@ -371,7 +393,21 @@ class VaultWriter:
     async def _ingest(
         self, query: RecordQuery, placed: Mapping[int, _Entry], data: bytes, files: Files = NO_FILES
     ) -> dict[tuple[str, str], str | None]:
-        """Ingest the entries. Return the type and id of each, with its ETag unless it had been stored before.
+        """Ingest the entries, under the first ids that have not been retracted. Return each one's name and ETag."""
+        seed = data
+        for attempt in range(_REFILINGS_MAX):
+            try:
+                return await self._ingest_as(query, placed, seed, files)
+            except RequestError as failure:
+                if failure.fault is not _RETRACTED:
+                    raise
+            seed = b"refiled %d:%s" % (attempt, data)
+        return await self._ingest_as(query, placed, seed, files)
+
+    async def _ingest_as(
+        self, query: RecordQuery, placed: Mapping[int, _Entry], data: bytes, files: Files
+    ) -> dict[tuple[str, str], str | None]:
+        """Ingest the entries with the ids that follow from `data`.
 
         An id follows from the entry's place in its request, so a retry that skips an entry gives the others the same.
         """
@@ -406,7 +442,9 @@ class VaultWriter:
             try:
                 if files:
                     await upload.store_parts(self.directory.custodian, patients)
-                taken = await self.directory.custodian.take_in(upload.bundle() if files else bundle, patients)
+                taken = await self.directory.custodian.create(
+                    upload.bundle() if files else bundle, patients, sha256(data)
+                )
             except Rejected as error:
                 raise _client_error(error) from error
         for name, item, owner in zip(names, items, owners, strict=True):

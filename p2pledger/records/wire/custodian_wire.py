@@ -132,6 +132,9 @@ NUMBER_OF_ANOTHER = "a record gives the identifier of another patient"
 VISIT_OF_ANOTHER = "a record names a visit of another patient"
 BAD_PATCH = "the patch cannot be applied: "
 SUBMITTED_BEFORE = "the chart has a document with this masterIdentifier already"
+CHANGED_SINCE = "these records were stored before, and have been changed since"
+RETRACTED_SINCE = "these records were stored before, and have all been marked as entered in error since"
+ERASED_SINCE = "these records were stored before, and at least one has been erased since"
 """The details of E_FHIR_INVALID that a gateway recognises."""
 TOO_FEW_COPIES = "copies are durable"
 """The words by which a gateway recognises that a write is unavailable because of the replicas."""
@@ -141,6 +144,7 @@ class TakeIn(Record, frozen=True, tag=11):
     """Ingest records: label, encrypt and commit to all of them, or to none. Reply: TakenReply.
 
     The request is idempotent. Invalid input fails with E_FHIR_INVALID, naming the entry and the rule that it breaks.
+    So does a repeat whose records have been changed or erased since.
     """
 
     data: Annotated[bytes, Meta(max_length=DATA_BYTES_MAX)]
@@ -153,6 +157,17 @@ class TakeIn(Record, frozen=True, tag=11):
     """
     source: Annotated[str, Meta(max_length=512)] = ""
     """The address of the server that assigned the records' ids, if the records do not say."""
+
+
+class CreateRecords(Record, frozen=True, tag=475):
+    """Like TakeIn, for records whose ids follow from a client's request, so that none may become a new version.
+
+    Release 0.4.0 and earlier refuse it with E_FORMAT.
+    """
+
+    records: TakeIn
+    request: Bytes32
+    """The hash of the client's request, which is the same for a retry that skips some of its entries."""
 
 
 class TakeFilePart(Record, frozen=True, tag=305):
@@ -485,6 +500,7 @@ GatewayOrPatientRequest: TypeAlias = (
     | ListCards
     | FindPerson
     | TakeIn
+    | CreateRecords
     | TakeFilePart
     | Enrol
     | CosignEmergency

@@ -10,7 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.custodian.ingest import reingest
-from p2pledger.custodian.ingest.documents import DocumentMetadata, commit_document, document, prepare_document
+from p2pledger.custodian.ingest.documents import (
+    DocumentMetadata,
+    commit_document,
+    document,
+    prepare_document,
+    was_erased,
+)
 from p2pledger.custodian.ingest.exclusions import consents_missing_copies
 from p2pledger.custodian.ingest.existing import earlier_records, earlier_stays
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
@@ -19,6 +25,7 @@ from p2pledger.custodian.ingest.reingest import ChartComparison
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext, PreparedBatch
 from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.health.records.versions import Version, version_of
 from p2pledger.primitives import limits
@@ -29,7 +36,7 @@ from p2pledger.records.audit import words
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import ManifestEntry, open_manifest, seal_manifest
 from p2pledger.records.vault import Vault
-from p2pledger.records.version_history import Lineage
+from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.wallet.keyring import Custodian, Patient
 from tests.support.client.chain import Chain
 from tests.support.client.nodes import HonestNode, client_of
@@ -338,6 +345,39 @@ async def test_the_same_file_again_is_refused_as_before(house: House) -> None:
     await house.take(weight("70 kg"))
     with pytest.RaisesGroup(pytest.RaisesExc(Refused, match="E_DUP"), flatten_subgroups=True):
         await house.take_again(house.folder / "1.json")
+
+
+async def test_a_record_can_go_back_to_what_it_was(house: House) -> None:
+    runs = [await house.take(weight(value)) for value in ("6.9", "4.1", "6.9", "6.9", "4.1")]
+    assert [(one.revised, one.unchanged) for one in runs] == [(0, 0), (1, 0), (1, 0), (0, 1), (1, 0)]
+    (latest,) = last_versions(house.vault.chart(PID))
+    assert json.loads(house.vault.open_entry(*latest))["valueString"] == "4.1"
+
+
+async def test_an_older_export_that_is_repeated_is_reported_as_older(house: House) -> None:
+    runs = [await house.take(weight(f"{day}", **of_day(day))) for day in (1, 2, 1)]
+    assert (runs[2].committed, house.left_out) == ([], [reingest.OLDER_VERSION])
+
+
+async def test_repeating_an_ingest_does_not_bring_an_erased_record_back(house: House) -> None:
+    """The second file has the erased record too, although its batch does not."""
+    (first,) = batches(await house.take(weight("70 kg")))
+    await house.take(weight("70 kg"), weight("36.6", "fever"))
+    erase(house, first)
+    again = await house.take_again(house.folder / "2.json")
+    assert (again.committed, house.left_out) == ([], [reingest.ERASED_BEFORE])
+
+
+async def test_an_erased_document_is_recognised(house: House) -> None:
+    first, _ = await house.file(b"first"), await house.file(b"second")
+    erase(house, first)
+    files = [ExtractedResource(0, text, {}) for text in (b"first", b"second", b"third")]
+    assert [was_erased(house.vault, one, IngestContext(CUSTODIAN), WHO) for one in files] == [True, False, False]
+
+
+def erase(house: House, batch_id: bytes) -> None:
+    manifest = house.vault.manifest(batch_id)
+    house.vault.erase_entries(manifest, [0], seal_manifest(manifest.without([0]), CUSTODIAN, WHO))
 
 
 async def test_many_new_versions_go_in_several_transactions(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
