@@ -14,7 +14,7 @@ from p2pledger.primitives.errors import (
     Unavailable,
 )
 from p2pledger.records.reader import KeysUnavailable
-from p2pledger.records.wire.custodian_wire import TOO_FEW_COPIES
+from p2pledger.records.wire.custodian_wire import CANNOT_LABEL, TOO_FEW_COPIES
 from p2pledger.service.database.errors import LockBusy
 from p2pledger.service.http.errors import BUSY, Fault, RequestError
 
@@ -62,6 +62,20 @@ LOST_DUPLICATE = Fault(
 _NO_REPLICA = Fault(
     503, "transient", "Too few of the vault's replicas can store this, as vault.copies demands. Try again.", retry_s=10
 )
+_NO_LABELS = Fault(
+    503,
+    "transient",
+    "The vault cannot label records, because its label tables or its labelling program have a fault. Send this again "
+    "when the operator has corrected it; 'p2pledger doctor' names it.",
+    retry_s=60,
+)
+VAULT_FAULT = Fault(
+    503,
+    "transient",
+    "The vault could not store this, through no fault of the request. Send it again later, and tell the operator, "
+    "whose log has the reason.",
+    retry_s=60,
+)
 NO_STORE = Fault(
     503,
     "transient",
@@ -74,6 +88,7 @@ WRONG_PATIENT = Fault(
     502, "exception", "The upstream FHIR server returned another patient's records, so none are shown."
 )
 INTERNAL_ERROR = Fault(500, "exception", "The gateway has failed; its log says why.")
+_OUTAGES = {TOO_FEW_COPIES: _NO_REPLICA, CANNOT_LABEL: _NO_LABELS}
 
 
 def fault_of(error: BaseException) -> Fault:
@@ -94,7 +109,7 @@ def fault_of(error: BaseException) -> Fault:
         case ProofError() | KeysUnavailable():
             return NO_LEDGER
         case Unavailable() | PeerFault():
-            return _NO_REPLICA if TOO_FEW_COPIES in str(error) else NO_SERVICE
+            return next((fault for words, fault in _OUTAGES.items() if words in str(error)), NO_SERVICE)
         case InvalidInput():
             return Fault(400, "invalid", "The request breaks a rule of FHIR or of this gateway.")
     return INTERNAL_ERROR

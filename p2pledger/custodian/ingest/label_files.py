@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
-from p2pledger.custodian.ingest.labelling import PROGRAM_FILE, LabellingPolicy, label_names, label_path
+from p2pledger.custodian.ingest.labelling import PROGRAM_FILE, LabellingFailed, LabellingPolicy, label_names, label_path
 from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.custodian.two_machines.operator_files import FileGroup, OperatorFiles, read_file
 from p2pledger.health.fhir.code_tables import UNCLASSIFIED
@@ -26,8 +26,11 @@ class LabelFiles:
 
     def policy(self) -> LabellingPolicy:
         """Store this machine's edits, and return the policy that is in force."""
-        contents = self.files.read()
-        return LabellingPolicy.of_folder(self.folder) if contents is None else self.policy_of(contents)
+        try:
+            contents = self.files.read()
+            return LabellingPolicy.of_folder(self.folder) if contents is None else self.policy_of(contents)
+        except InvalidInput as error:
+            raise LabellingFailed(str(error)) from error
 
     def policy_of(self, contents: Mapping[str, bytes]) -> LabellingPolicy:
         """Return the policy in these copies. A program is never run from the database, so it must be installed here."""

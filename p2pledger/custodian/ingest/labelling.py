@@ -64,6 +64,10 @@ _BYTES_MAX = 64 * 1024 * 1024
 _LARGE_BYTES, _DERIVED_KEPT = 1024 * 1024, 6
 
 
+class LabellingFailed(InvalidInput):
+    """The organisation's label files or its program are at fault. Only an operator can correct that, not a writer."""
+
+
 @dataclass(frozen=True, slots=True)
 class RecordFacts:
     """All that the rule of inheritance needs to know about one record. The sets are never changed."""
@@ -250,7 +254,7 @@ class LabellingPolicy:
     def ask(self, items: Sequence[ExtractedResource]) -> Sequence[Labels | None]:
         """Run the organisation's labelling program, and return its labels for each record.
 
-        A result is None where the program does not know. Raises InvalidInput if the program fails.
+        A result is None where the program does not know. Raises LabellingFailed if the program fails.
         """
         if self.program is None:
             return [None] * len(items)
@@ -269,20 +273,23 @@ class LabellingPolicy:
         try:
             done = subprocess.run([self.program], input=b"".join(lines), capture_output=True, check=False)  # noqa: S603 -- the organisation's own program
         except OSError as error:
-            raise InvalidInput(f"{self.program} cannot be run: {error.strerror}") from error
+            raise LabellingFailed(f"{self.program} cannot be run: {error.strerror}") from error
         if done.returncode:
             said = done.stderr.decode(errors="replace").strip().splitlines()[-1:]
-            raise InvalidInput(f"{self.program} failed with status {done.returncode}: {''.join(said)}")
+            raise LabellingFailed(f"{self.program} failed with status {done.returncode}: {''.join(said)}")
         answers = done.stdout.decode(errors="replace").splitlines()
         if len(answers) != len(lines):
-            raise InvalidInput(
+            raise LabellingFailed(
                 f"{self.program} was asked about {counted(len(lines), 'record')} "
                 f"and answered {counted(len(answers), 'line')}"
             )
-        return [
-            labels_in(answer, f"{self.program}, line {number}") if answer.strip() else None
-            for number, answer in enumerate(answers, start=1)
-        ]
+        try:
+            return [
+                labels_in(answer, f"{self.program}, line {number}") if answer.strip() else None
+                for number, answer in enumerate(answers, start=1)
+            ]
+        except InvalidInput as error:
+            raise LabellingFailed(str(error)) from error
 
 
 def _by_content(item: ExtractedResource, tables: Sequence[CodeTable]) -> tuple[Labels, bool]:

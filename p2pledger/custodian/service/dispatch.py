@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 from typing import TypeAlias, TypeVar, assert_never
 
+import structlog
 import trio
 
 from p2pledger.client.access_marks import GATEWAY
@@ -20,6 +21,7 @@ from p2pledger.custodian.emergency.reasons import EmergencyReasons
 from p2pledger.custodian.emergency.summaries import Summaries
 from p2pledger.custodian.hospital_rules import answer_rules
 from p2pledger.custodian.ingest.label_files import LabelFiles
+from p2pledger.custodian.ingest.labelling import LabellingFailed
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.naming.gateway_addresses import note_gateway
 from p2pledger.custodian.naming.naming import NamingChanged, check_gateway, gateway_name, require_sign_in
@@ -66,7 +68,7 @@ from p2pledger.health.wire.api import ConsentsReply, GetConsents
 from p2pledger.health.wire.dry_run_api import CheckPolicies
 from p2pledger.home.store_settings import Location
 from p2pledger.primitives.codec import Record, encode
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.own_keys import with_keys
@@ -74,6 +76,7 @@ from p2pledger.records.own_records import patient_with_key
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import Judge
 from p2pledger.records.wire.custodian_wire import (
+    CANNOT_LABEL,
     AskNode,
     CardsReply,
     ChartReply,
@@ -209,6 +212,7 @@ from p2pledger.records.wire.wallet_wire import FetchWalletCopy, KeepWalletCopy, 
 from p2pledger.records.wire.wire import Answer, Done, FetchRecords, RecordsReply
 from p2pledger.wallet.keyring import OrganisationWallet
 
+_log = structlog.get_logger()
 T = TypeVar("T")
 _Write: TypeAlias = TakeIn | CreateRecords | TakeFilePart | ReviseRecord | CorrectRecord | PatchRecord | FindNumbered
 _Listing: TypeAlias = ListAllowed | ListChanged | ListPage | ListVersions | FindCosigners
@@ -303,8 +307,13 @@ class CustodianDispatcher:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
         if not await self._may_send(caller, request):
             raise refusal(request)
-        with following(self._lookup_for(caller, request)):
-            return await self._route(caller, request)
+        try:
+            with following(self._lookup_for(caller, request)):
+                return await self._route(caller, request)
+        except LabellingFailed as error:
+            # Earlier tables would leave a stored record without a label for good, so the writer has to try again.
+            _log.error("labelling_failed")  # A program's message may quote a record.
+            raise Unavailable(f"{CANNOT_LABEL}; run 'p2pledger doctor'") from error
 
     async def _route(self, caller: Caller, request: CustodianRequest) -> Answer:
         if isinstance(request, FetchWalletCopy):
@@ -554,7 +563,9 @@ class CustodianDispatcher:
         try:
             return await self._write(request)
         except InvalidInput as error:
-            if isinstance(error, Rejected) or not isinstance(request, CreateRecords | CorrectRecord | PatchRecord):
+            if isinstance(error, Rejected | LabellingFailed) or not isinstance(
+                request, CreateRecords | CorrectRecord | PatchRecord
+            ):
                 raise
             # The port would send E_FORMAT, which tells a gateway that the service is too old for these requests.
             raise Rejected(Code.E_FHIR_INVALID, str(error)) from error

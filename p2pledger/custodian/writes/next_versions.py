@@ -31,7 +31,7 @@ from p2pledger.health.fhir.sensitivity import SENSITIVE
 from p2pledger.health.fhir.spans import ExtractedResource, Resource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.records.manifest import label_handle
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.records.wholes import restricts_by_origin
@@ -53,7 +53,7 @@ class LostVersions:
 
 @dataclass(frozen=True, slots=True)
 class NextVersions:
-    """Prepares updates in one patient's chart. All methods block, and raise Rejected or InvalidInput."""
+    """Prepares updates in one patient's chart. All methods block, and raise Rejected, InvalidInput or Unavailable."""
 
     pid: bytes
     context: IngestContext
@@ -213,7 +213,11 @@ class NextVersions:
         return manifest, manifest.entry(ref.index)
 
     def _open(self, held: Stored) -> dict[str, Any]:
-        return _linked(self.labeller.vault.open_entry(*held), held) | {"id": held[1].as_served().fhir_id}
+        try:
+            data = self.labeller.vault.open_entry(*held)
+        except Rejected as error:  # Its E_NOT_FOUND would tell the writer that there is no such record.
+            raise Unavailable("the stored version is lost or damaged: run 'p2pledger vault repair'") from error
+        return _linked(data, held) | {"id": held[1].as_served().fhir_id}
 
 
 def _linked(data: bytes, held: Stored) -> dict[str, Any]:

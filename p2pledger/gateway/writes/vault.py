@@ -20,7 +20,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.gateway.disclosure.grants import versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.errors import NO_LEDGER, NO_METHOD, NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.errors import NO_LEDGER, NO_METHOD, NO_SCOPE, NOT_FOUND, VAULT_FAULT
 from p2pledger.gateway.files.binary import NO_FILES, Files
 from p2pledger.gateway.formats.patches import Patch
 from p2pledger.gateway.labels.stays import as_stored, with_hidden_parts
@@ -93,7 +93,10 @@ T = TypeVar("T")
 _MALFORMED = Fault(
     400, "invalid", "The body must be a resource of the type in the URL, or a transaction of new records."
 )
-_REFUSED = Fault(422, "invalid", "The vault refused these records. Each must be about a patient of this organisation.")
+_REFUSED = Fault(
+    422, "invalid", "The vault refused these records. Each must be valid, and about a patient of this organisation."
+)
+_TOO_LARGE = Fault(422, "too-costly", "This is more than the vault takes at once. Send fewer or smaller records.")
 _NO_VERSIONS = Fault(
     405, "not-supported", "Records cannot be updated until the consortium upgrades to protocol version 2."
 )
@@ -534,16 +537,19 @@ def _read(kind: type[T], data: bytes) -> T:
         raise RequestError(_MALFORMED) from error
 
 
-def _client_error(error: Rejected) -> Exception:
-    """Convert a rejection into an error without its text, which may mention other records."""
+def _client_error(error: Rejected) -> RequestError:
+    """Convert a rejection into an error without its text, which may mention other records.
+
+    A feed drops a message that gets a 4xx, so only the codes that are known to blame the request lead to one.
+    """
     for detail, fault in _REFUSALS.items():
         if error.detail.endswith(detail):
             return RequestError(fault)
     if reason := error.detail.partition(BAD_PATCH)[2]:
         return RequestError(Fault(400, "invalid", reason))
     if error.code in (Code.E_FHIR_INVALID, Code.E_FORMAT, Code.E_TOO_LARGE):
-        return RequestError(_REFUSED)
-    return error
+        return RequestError(_TOO_LARGE if error.code is Code.E_TOO_LARGE else _REFUSED)
+    return RequestError(VAULT_FAULT, f"the vault service refused a write with {error.code.name}")
 
 
 def _with_new_ids(entries: Sequence[_Entry], names: Sequence[tuple[str, str]]) -> bytes:

@@ -11,7 +11,7 @@ import structlog
 from p2pledger.gateway.disclosure.number_holders import only_holder
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.errors import NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.errors import NO_SCOPE, NOT_FOUND, VAULT_FAULT
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters
@@ -132,7 +132,9 @@ class VaultConditions:
         try:
             found = await self.directory.custodian.find_numbered(pid, kind, [value for _, value in numbers])
         except Rejected as error:
-            raise (RequestError(OLD_CUSTODIAN) if error.code is Code.E_FORMAT else error) from error
+            raise RequestError(
+                OLD_CUSTODIAN if error.code is Code.E_FORMAT else VAULT_FAULT, error.code.name
+            ) from error
         if not found:
             return None
         self.found += found

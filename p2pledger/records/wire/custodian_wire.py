@@ -138,6 +138,8 @@ ERASED_SINCE = "these records were stored before, and at least one has been eras
 """The details of E_FHIR_INVALID that a gateway recognises."""
 TOO_FEW_COPIES = "copies are durable"
 """The words by which a gateway recognises that a write is unavailable because of the replicas."""
+CANNOT_LABEL = "the label tables or the labelling program cannot be used"
+"""Likewise, because of the label files."""
 
 
 class TakeIn(Record, frozen=True, tag=11):
