@@ -77,6 +77,7 @@ from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import Judge
 from p2pledger.records.wire.custodian_wire import (
     CANNOT_LABEL,
+    IN_MERGED_CHART,
     AskNode,
     CardsReply,
     ChartReply,
@@ -585,7 +586,20 @@ class CustodianDispatcher:
                 await self.patients.require_confirmed_merges(request.pid)  # They decide which charts are searched.
                 return await find_numbered(self._intake, self.filters.elements, request)
             case _:
-                return await self._intake.revise(request)
+                return await self._revise(request)
+
+    async def _revise(self, request: ReviseRecord | CorrectRecord | PatchRecord) -> TakenReply:
+        try:
+            return await self._intake.revise(request)
+        except Rejected as error:
+            if (
+                error.code is not Code.E_NOT_FOUND
+                or isinstance(request, ReviseRecord)
+                or IN_MERGED_CHART in error.detail
+            ):
+                raise
+        await self.patients.require_confirmed_merges(request.patient[1])  # The record may be in such a chart.
+        return await self._intake.revise(request)
 
     async def _handle_staff(self, request: Enrol | CheckStaffList | FindStaff | CosignEmergency) -> Answer:
         match request:

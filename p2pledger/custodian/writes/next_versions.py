@@ -1,7 +1,7 @@
 """Work out a vault record's next version, with the protection and the hidden parts that its writer knows nothing of."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import msgspec
@@ -35,7 +35,7 @@ from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.records.manifest import label_handle
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.records.wholes import restricts_by_origin
-from p2pledger.records.wire.custodian_wire import BAD_PATCH, PatchRecord
+from p2pledger.records.wire.custodian_wire import BAD_PATCH, IN_MERGED_CHART, PatchRecord
 
 NextVersion = tuple[RecordRef, bytes | None]
 """The version that is replaced, and the new one, or None if they are the same."""
@@ -196,7 +196,7 @@ class NextVersions:
         """Return a record's latest version, or its reduced copy if that is the version which the source has read."""
         held, copies = self.current(kind, identifier)
         if not held:
-            raise Rejected(Code.E_NOT_FOUND, "the patient has no such record")
+            raise self._not_found(kind, identifier)
         named = (
             one
             for one in (*held, *copies)
@@ -205,6 +205,15 @@ class NextVersions:
         if len(meant := [*named] if version else held) != 1:
             raise Rejected(Code.E_STATE, "the request does not name the latest version of one record")
         return self._held(meant[0])
+
+    def _not_found(self, kind: str, identifier: str) -> Rejected:
+        """Say which merged chart has the record, if any. The gateway must check and log a write to it by itself."""
+        merged = self.context.merged.get(self.pid, ())
+        holders = [pid for pid in merged if replace(self, pid=pid).current(kind, identifier)[0]]
+        if len(holders) > 1:
+            return Rejected(Code.E_STATE, "several merged charts have a record with this id")
+        detail = IN_MERGED_CHART + holders[0].hex() if holders else "the patient has no such record"
+        return Rejected(Code.E_NOT_FOUND, detail)
 
     def _held(self, ref: RecordRef) -> Stored:
         manifest = self.labeller.vault.manifest(ref.batch_id)

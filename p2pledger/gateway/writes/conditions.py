@@ -317,10 +317,16 @@ class Conditions:
             raise RequestError(MALFORMED)
         data = request.data if item is None else msgspec.json.encode({**editable(item), "id": identifier})
         request = replace(request, identifier=identifier, data=data)
-        named, owner = self._patient_of(item, kind), self._patient_of(found, kind)
         if not self.query.is_source:
             await self._require_no_hidden_twin(found, parameters)
-        elif named and owner and named != owner and owner in await self.stored.charts(named):
+        return await self.in_chart_of(found, request, item)
+
+    async def in_chart_of(
+        self, stored: ExtractedResource, request: WriteRequest, item: ExtractedResource | None
+    ) -> WriteRequest:
+        """Return a source's update with the patient of the stored record, if its `item` names her by a merged id."""
+        named, owner = (self._patient_of(one, stored.resource_type) for one in (item, stored))
+        if self.query.is_source and named and owner and named != owner and owner in await self.stored.charts(named):
             return in_merged_chart(request, named, owner, self.records.upstream.bases)
         return request
 

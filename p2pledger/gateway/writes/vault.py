@@ -32,7 +32,7 @@ from p2pledger.gateway.sources.vault_files import STORED_FILE
 from p2pledger.gateway.sources.vault_ids import UNNAMED_VERSION, without_chart_in_links
 from p2pledger.gateway.sources.vault_sessions import Readable, version_id
 from p2pledger.gateway.writes.authorship import as_written_by_patient
-from p2pledger.gateway.writes.conditions import ConditionLocks, with_targets, without_repeats
+from p2pledger.gateway.writes.conditions import ConditionLocks, in_merged_chart, with_targets, without_repeats
 from p2pledger.gateway.writes.documents import (
     DUPLICATE_DOCUMENT,
     NEEDS_DOCUMENT,
@@ -59,7 +59,7 @@ from p2pledger.gateway.writes.stored import (
     parse_resource,
 )
 from p2pledger.gateway.writes.transaction_entries import write_request
-from p2pledger.gateway.writes.vault_conditions import OLD_CUSTODIAN, VaultConditions
+from p2pledger.gateway.writes.vault_conditions import NOT_UPDATABLE, OLD_CUSTODIAN, VaultConditions, merged_patient
 from p2pledger.gateway.writes.vault_files import VaultUpload, fingerprint
 from p2pledger.health.fhir.editing import edited
 from p2pledger.health.fhir.filing import is_retracted
@@ -79,6 +79,7 @@ from p2pledger.records.wire.custodian_wire import (
     BAD_PATCH,
     CHANGED_SINCE,
     ERASED_SINCE,
+    IN_MERGED_CHART,
     NUMBER_OF_ANOTHER,
     RETRACTED_SINCE,
     SUBMITTED_BEFORE,
@@ -199,6 +200,14 @@ class _Update(NamedTuple):
     """A source's patch, which the vault service applies. `item` then has only the record's type and id."""
 
 
+class _InMergedChart(RequestError):
+    """The record that a source corrects is not in the chart that it names, but in this merged one."""
+
+    def __init__(self, pid: bytes) -> None:
+        super().__init__(NOT_FOUND)
+        self.pid = pid
+
+
 @dataclass(frozen=True, slots=True)
 class VaultWriter:
     """Creates and updates records in our vault. All methods raise RequestError, Unavailable or PeerFault."""
@@ -237,7 +246,8 @@ class VaultWriter:
                 raise RequestError(_NO_VERSIONS)
             update = await self._check_update(query, plain)
             conditions.found.clear()  # The update is logged.
-            return replace(await self._revise(query, update), is_as_sent=plain.is_as_sent and plain.method == "PUT")
+            stored = await self._revise(query, update)
+            return replace(stored, is_as_sent=stored.is_as_sent and plain.is_as_sent and plain.method == "PUT")
 
     @asynccontextmanager
     async def _conditions(self, query: RecordQuery, requests: Sequence[WriteRequest]) -> AsyncIterator[VaultConditions]:
@@ -306,6 +316,18 @@ class VaultWriter:
         return replace(query, chart=chart)
 
     async def _revise(self, query: RecordQuery, update: _Update) -> Stored:
+        """Store an update. A record in a merged chart stays there, although a source names the surviving patient."""
+        try:
+            return await self._revise_in_chart(query, update)
+        except _InMergedChart as found:
+            if (owner := await merged_patient(self.directory, query, found.pid)) is None:
+                raise RequestError(NOT_UPDATABLE) from found
+        kind = update.item.resource_type
+        moved = in_merged_chart(WriteRequest("PUT", kind, data=update.item.data), update.patient, owner, ())
+        update = update._replace(item=parse_resource(moved.data, kind), patient=owner)
+        return replace(await self._revise_in_chart(query, update), is_as_sent=False)
+
+    async def _revise_in_chart(self, query: RecordQuery, update: _Update) -> Stored:
         item, patient, earlier, has_kept_labels, *_ = update
         pid = await self.directory.pid(patient) if isinstance(earlier, str) else earlier.ticket.pid
         if pid is None or not query.is_about(patient):
@@ -330,6 +352,8 @@ class VaultWriter:
                 return earlier.record.ref
             return (await custodian.revise(update.item.data, patient, earlier.record.ref)).ref
         except Rejected as error:
+            if merged := error.detail.partition(IN_MERGED_CHART)[2]:
+                raise _InMergedChart(bytes.fromhex(merged)) from error
             if isinstance(earlier, str) and error.code in (Code.E_NOT_FOUND, Code.E_FORMAT):
                 raise RequestError(NOT_FOUND if error.code is Code.E_NOT_FOUND else OLD_CUSTODIAN) from error
             raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error

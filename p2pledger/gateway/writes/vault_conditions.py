@@ -45,7 +45,7 @@ _UNSUPPORTED = Fault(
     "not-supported",
     "In a vault, a condition takes 'identifier', and nothing else but 'patient'. The condition of a patch needs both.",
 )
-_NOT_UPDATABLE = Fault(
+NOT_UPDATABLE = Fault(
     409, "conflict", "The matching record or its merged chart has no id that you can use. Nothing was stored."
 )
 _log = structlog.get_logger()
@@ -146,9 +146,9 @@ class VaultConditions:
                 raise RequestError(HIDDEN_MATCH)
         if len(refs) > 1:
             raise RequestError(AMBIGUOUS)
-        owner = patient if found[0].pid == pid else await self._merged_patient(found[0].pid)
+        owner = patient if found[0].pid == pid else await merged_patient(self.directory, query, found[0].pid)
         if owner is None or found[0].resource_id is None:
-            raise RequestError(_NOT_UPDATABLE)
+            raise RequestError(NOT_UPDATABLE)
         return found[0].resource_id, f'W/"{version_id(refs[0])}"', owner
 
     async def _require_in_no_chart(self, kind: str, numbers: Sequence[str]) -> None:
@@ -166,11 +166,6 @@ class VaultConditions:
             self.found += found[:1]
             raise RequestError(IN_ANOTHER_CHART)
 
-    async def _merged_patient(self, pid: bytes) -> str | None:
-        """Return the id of a merged chart, unless it has none of its own or the token is limited to another."""
-        name = await self.directory.custodian.identifier(self.directory.people, pid)
-        return name if name and self.query.is_about(name) and await self.directory.pid(name) == pid else None
-
     async def _named(self, parameters: Parameters) -> set[str]:
         """Return the patients whom a condition's other parameters name."""
         if any(name not in ("patient", "subject", *_BY_NUMBER) for name, _ in parameters):
@@ -186,3 +181,9 @@ class VaultConditions:
                 raise RequestError(TOO_MANY)
             self._patients[number] = only_holder(await self.records.resolve_identifier(self.query, number))
         return self._patients[number]
+
+
+async def merged_patient(directory: MemberDirectory, query: RecordQuery, pid: bytes) -> str | None:
+    """Return the id of a merged chart, unless it has none of its own or the token is limited to another."""
+    name = await directory.custodian.identifier(directory.people, pid)
+    return name if name and query.is_about(name) and await directory.pid(name) == pid else None

@@ -136,6 +136,8 @@ CHANGED_SINCE = "these records were stored before, and have been changed since"
 RETRACTED_SINCE = "these records were stored before, and have all been marked as entered in error since"
 ERASED_SINCE = "these records were stored before, and at least one has been erased since"
 """The details of E_FHIR_INVALID that a gateway recognises."""
+IN_MERGED_CHART = "the record is in the merged chart "
+"""The start of a detail of E_NOT_FOUND, which goes on with that patient id in hexadecimal."""
 TOO_FEW_COPIES = "copies are durable"
 """The words by which a gateway recognises that a write is unavailable because of the replicas."""
 CANNOT_LABEL = "the label tables or the labelling program cannot be used"
@@ -295,7 +297,8 @@ class ReviseRecord(Record, frozen=True, tag=19):
 class CorrectRecord(Record, frozen=True, tag=470):
     """Like ReviseRecord, for a declared source, which has not read the record. It keeps its protection.
 
-    Fails with E_NOT_FOUND if the patient has no such record. Release 0.4.0 and earlier refuse it with E_FORMAT.
+    Fails with E_NOT_FOUND if the patient has no such record, naming the merged chart if one has it. Release 0.4.0 and
+    earlier refuse it with E_FORMAT.
     """
 
     data: Annotated[bytes, Meta(max_length=DATA_BYTES_MAX)]

@@ -15,7 +15,7 @@ from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.enrolling import hospital_in
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.gateway.ward import entries
-from tests.unit.gateway.writes.test_everyday_writes import numbered, to
+from tests.unit.gateway.writes.test_everyday_writes import AMEND, numbered, to
 from tests.unit.gateway.writes.test_feeds import program
 from tests.unit.gateway.writes.test_overlay_write import ANN, FIRST, send
 
@@ -32,12 +32,19 @@ async def _check(write: Ask, read: Ask) -> None:
     assert (await write("POST", "Observation", corrected, **{"If-None-Exist": "identifier=1"})).status_code == 200
     (found,) = entries(await read("Observation?patient=ann&identifier=1"))
     assert (found["valueString"], found["subject"]) == ("6.9", _ARRIVAL)
+    by_id = corrected | {"id": "1", "valueString": "4.1"}
+    assert (await write("PUT", "Observation/1", by_id | {"subject": to("Patient/ben")})).is_client_error
+    assert (await write("PUT", "Observation/none", by_id | {"id": "none"})).status_code == 404
+    assert (await write("PUT", "Observation/1", by_id)).status_code == 200
+    assert (await write("PATCH", "Observation/1?patient=ann", AMEND)).status_code == 200
+    (found,) = entries(await read("Observation?patient=ann&identifier=1"))
+    assert (found["valueString"], found["status"], found["subject"]) == ("4.1", "amended", _ARRIVAL)
 
 
 async def test_on_a_fhir_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with hospital_in(tmp_path, monkeypatch, rules=4) as hospital:
         place = hospital.place
-        hospital.has("ann", "arrival")
+        hospital.has("ann", "arrival", "ben")
         place.behind.put(_RESULTS[0])
         await hospital.directory("merge", "Patient/ann", "Patient/arrival")
         await _check(partial(send, place, **program(place)), place.get)
