@@ -59,6 +59,13 @@ LOST_DUPLICATE = Fault(
     "Send it again when your administrator has accounted for the patients in 'p2pledger patient missing'.",
     retry_s=60,
 )
+LOST_PATIENT = Fault(
+    503,
+    "transient",
+    "No chart opens under this id or number, but a restore has lost the ids of some patients, so hers may exist and "
+    "not be found yet. Ask the patient, and have your administrator go through 'p2pledger patient missing'.",
+    retry_s=60,
+)
 _NO_REPLICA = Fault(
     503, "transient", "Too few of the vault's replicas can store this, as vault.copies demands. Try again.", retry_s=10
 )

@@ -195,8 +195,12 @@ class MemberDirectory:
 
     async def require_complete_table(self) -> None:
         """Raise NO_SERVICE while a restore has lost patients' ids, so that finding nobody proves nothing."""
-        if (await self.custodian.enrol_for_read(self.people, (), 0)).is_incomplete:
+        if await self.lacks_patients():
             raise RequestError(NO_SERVICE, "after a restore, the identifier table lacks patients")
+
+    async def lacks_patients(self) -> bool:
+        """Return whether a restore has lost the ids of patients who have not been accounted for since."""
+        return (await self.custodian.enrol_for_read(self.people, (), 0)).is_incomplete
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
         """Return the (system, value) identifiers of the patient who has the given one, written `SYSTEM|VALUE`."""

@@ -22,7 +22,7 @@ from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN, requester_of
 from p2pledger.gateway.disclosure.timing import DecisionTiming
-from p2pledger.gateway.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND
+from p2pledger.gateway.errors import LOST_PATIENT, NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.labels.stays import like_reduced
 from p2pledger.gateway.people.directory import PeopleDirectory
@@ -107,6 +107,7 @@ _LOSSES = {
     LOSS_MARK: "has lost records or corrections of this patient, so this answer may be incomplete. Ask the patient",
     DOUBT_MARK: "has yet to check its vault for lost records, so this answer may be incomplete",
 }
+_NOT_FOUND_YET = "Records of this hospital may be missing, because a restore has lost the ids of some patients."
 _SILENT = "does not answer just now"
 _SOMEBODY_ELSE = "has another birth date for this patient, so its records are left out. Have the identifiers checked"
 _UNCOMPARED = "has not confirmed the birth date. Check that its records are this patient's"
@@ -239,7 +240,8 @@ class VaultReader:
                     if page.records:
                         return await self._remember(query, requester, page)
         await self.timing.wait()
-        raise RequestError(NOT_FOUND)
+        is_lost = resource_type == "Patient" and await self._may_be_lost(requester)
+        raise RequestError(LOST_PATIENT if is_lost else NOT_FOUND)
 
     async def _require_copies(
         self, query: RecordQuery, requester: Requester, patient: str, named: Sequence[Readable]
@@ -489,11 +491,13 @@ class VaultReader:
             error = (refusal_by_merge if is_closed else refusal)(query, await self.directory.member(query.caller))
             if losses:  # No access has been allowed, so there is no page to put the warning on.
                 raise RefusalWithWarning(error.fault, " ".join(losses).removesuffix("."))
-            raise error
+            raise RequestError(LOST_PATIENT) if not is_closed and await self._may_be_lost(requester) else error
         warnings = [f"{name} {why}." for name, why in sorted(missing.items())]
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
         warnings += [f"Records of {name} {_FROM_A_COPY}." for name in copied]
         warnings += losses
+        if len(self.vaults) > 1 and not await self.may_have_chart(patient) and await self._may_be_lost(requester):
+            warnings.append(_NOT_FOUND_YET)
         warnings += await self._closed_charts(query, requester, patient, readable, {*missing, *empty})
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
@@ -509,6 +513,17 @@ class VaultReader:
     async def may_have_chart(self, patient: str) -> bool:
         """Return whether a refusal may concern records of ours. The patient may be known to other custodians only."""
         return any(vault.is_primary for vault, _ in await self._charts(patient))
+
+    async def _may_be_lost(self, requester: Requester) -> bool:
+        """Return whether, in an emergency, our vault may have a chart that cannot be found because of a restore.
+
+        The answer does not depend on the patient, so one who forbids emergency access still looks like a stranger.
+        """
+        is_own = any(vault.is_primary and not vault.may_be_from_replica for vault in self.vaults)
+        if requester.purpose == "BTG" and is_own and isinstance(self.directory, MemberDirectory):
+            with suppress(Unavailable, PeerFault):  # The list of the chart has already reported this outage.
+                return await self.directory.lacks_patients()
+        return False
 
     async def _closed_charts(
         self, query: RecordQuery, requester: Requester, patient: str, readable: Sequence[Readable], skipped: set[str]

@@ -9,7 +9,8 @@ import pytest
 from p2pledger.custodian.backup.restore_comparison import Comparison
 from p2pledger.custodian.naming.record import Naming, Service
 from p2pledger.custodian.patients.details import PatientRecord
-from p2pledger.custodian.patients.enrolment_hold import missing_patients
+from p2pledger.custodian.patients.enrolment_hold import HoldRows, missing_patients
+from p2pledger.custodian.patients.index import MISSING
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
@@ -34,6 +35,40 @@ async def add_twin(place):
     await place.custodian.take_in(json.dumps(finding("height", **OF_TWIN)).encode(), [("twin", twin)])
     await place.hospital.ledger.submit(PatientMerge(PID, twin))
     return twin
+
+
+async def test_the_glass_opens_a_lost_patients_chart_or_says_that_it_cannot_be_found_yet(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        chain, tables = place.hospital.ward.chain, place.hospital.dispatcher.staff.tables
+        place.hospital.staff("dr-weber,physician,,er")
+        place.claims = {"amr": ["otp"], "auth_time": chain.now_ms // 1000}
+        paths = ["Observation?patient=new", "Observation?patient.identifier=urn:mrn|7", "Patient/new/$everything"]
+        paths += ["Patient/new", "Patient?identifier=urn:mrn|7"]
+
+        async def answers(**headers):
+            return [await place.ask("GET", path, **headers) for path in paths]
+
+        strangers = [one.status_code for one in await answers(**BTG)]
+        assert max(strangers) == 404
+        with tables.transaction() as rows:
+            Naming.load(rows).with_service(Service("gateway", SignIn("", ""), "", vault_system=SYSTEM)).store(rows)
+        shutil.copy(tmp_path / "office.db", copy := tmp_path / "copy.db")
+        mark_as_copy(copy, BackupMark(chain.height, chain.now_ms))
+        registry = place.hospital.dispatcher.patients
+        twin = await registry.admit(PatientRecord([(SYSTEM, "twin")]))
+        await registry.admit(PatientRecord([("urn:mrn", "7")]))  # No id that a request names leads to her pid.
+        await registry.sender.send_all()
+        await place.custodian.take_in(json.dumps(finding("height", **OF_TWIN)).encode(), [("twin", twin)])
+        copy.replace(tmp_path / "office.db")
+        Comparison(tables, id16("Berg"), chain.chain, chain.state).run(BackupMark(chain.height, chain.now_ms))
+
+        assert "height" in (await place.ask("GET", "Observation?patient=twin", **BTG)).text
+        for path, answer in zip(paths, await answers(**BTG), strict=True):
+            assert answer.status_code == 503 and "not be found yet" in answer.text, (path, answer.text)
+        assert [one.status_code for one in await answers()] == strangers
+        with tables.transaction() as rows:
+            HoldRows(rows).dismiss([pid for pid, _ in rows.all(MISSING)], "clerk")
+        assert [one.status_code for one in await answers(**BTG)] == strangers
 
 
 async def test_a_merged_chart_warns_until_a_feed_names_its_lost_half(tmp_path):
