@@ -23,6 +23,12 @@ DENIED = Fault(403, "forbidden", "No consent allows you to see anything of this 
 UNKNOWN_PATIENT = Fault(
     403, "forbidden", "This patient is not enrolled here, or the token is for another. Check the id, or admit her."
 )
+NO_PATIENT_KEY = Fault(
+    403,
+    "forbidden",
+    "A patient's own token cannot read records in a vault, because only her wallet has her key. Use the patient "
+    "portal, or a gateway that runs with the wallet.",
+)
 NOT_ENROLLED = Fault(
     403, "forbidden", "You are not on this organisation's staff list. Ask its administrator to add you."
 )

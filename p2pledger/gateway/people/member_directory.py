@@ -13,7 +13,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.patients.patient_ids import table_value
 from p2pledger.custodian.reads.deciding_state import NOBODY
-from p2pledger.gateway.errors import DENIED, NO_SERVICE
+from p2pledger.gateway.errors import NO_PATIENT_KEY, NO_SERVICE
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import LabelLookup
 from p2pledger.gateway.people.cached_directory import CachingCustodianClient
@@ -78,9 +78,9 @@ class MemberDirectory:
         return await self.staff.member(caller)
 
     async def reader(self, caller: Bearer) -> Practitioner:
-        """Return the caller's keys for reading vaults. Raise DENIED for patients, whose keys the gateway never has."""
+        """Return the caller's keys for reading vaults. Refuse patients, whose keys the gateway never has."""
         if caller.is_patient:
-            raise RequestError(DENIED)
+            raise RequestError(NO_PATIENT_KEY)
         return await self.member(caller)
 
     def cosigner(self, subject: str) -> Cosigner:

@@ -127,3 +127,11 @@ async def test_every_way_into_a_newly_admitted_patients_chart_opens(tmp_path):
         paths = ("/ann/$everything", "/ann/$summary", "?_id=ann&_sort=birthdate", "?_id=ann&_summary=count")
         paths += ("?_id=ann&_revinclude=Observation:patient", "/ann?_format=xml", "/ann?_elements=name")
         assert await statuses(place, *(f"Patient{one}" for one in paths)) == [200] * len(paths)
+
+
+async def test_a_patients_own_token_is_told_why_it_reads_nothing_whoever_it_names(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        place.claims = {"fhirUser": "Patient/ann", "patient": "ann"}
+        for path in ("Patient/ann/$everything", "Patient/ann", "Observation?patient=ann", "Observation?patient=ben"):
+            answer = await place.ask("GET", path, who="ann", scope="patient/*.rs")
+            assert answer.status_code == 403 and "only her wallet has her key" in answer.text, (path, answer.text)
