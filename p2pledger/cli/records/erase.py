@@ -216,6 +216,11 @@ def status(connection: Connection, pid: bytes | None, language: str | None) -> N
     connection.session.show_all(rows, ["erasure", "asked by", "records", "due", "status", "now"])
     if rows and connection.wallet_file is not None:
         say(ENGLISH.say("records.remains"))
+    elif rows and pid is not None:
+        say(
+            "an erasure deletes only records. The patient's numbers, name and date of birth stay in the identifier "
+            "table; the manual's 'What erasure does not reach' lists what else remains"
+        )
 
 
 @erase.command("holder")

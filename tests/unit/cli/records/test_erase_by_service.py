@@ -80,7 +80,9 @@ def test_the_service_erases_only_when_told_to_and_spares_a_legal_hold(hospital):
         assert "mount it" in serve(town) and missing(hospital) == [NAMES[0]]
     assert "off-site" in serve(town) and missing(hospital) == [] and hospital.indices() == [1]
     assert [one.request.record.title for one in complaints.all()] == ["weight 1"]
-    assert "monitor readings" in run("erase", "status", *patient).stderr
+    told = run("erase", "status", *patient).stderr
+    assert "monitor readings" in told and "your name, date of birth" in told
+    assert "stay in the identifier table" in hospital.run("erase", "status", "--pid", manifest.pid.hex()).stderr
     hospital.run("erase", "run", erasure, "--order-to", town.file("order"))
     hospital.run("erase", "certify", erasure)
     backups = Backups(hospital.folders[1])
