@@ -65,7 +65,10 @@ class Parameters(Record, frozen=True):
     disk.
     """
     default_policy: Literal["deny", "basic-normal", "all-normal", "break-glass-only"] = "deny"
-    """The policy for a patient with no applicable consent: one of the four in IHE Privacy Consent on FHIR (PCF)."""
+    """What readers may see without a consent, as in IHE Privacy Consent on FHIR (PCF). `basic-normal`: clinicians read
+    records that are not sensitive, for treatment. `all-normal`: all staff read those, for any purpose. `deny` and
+    `break-glass-only`: nothing. The glass can be broken under all four.
+    """
     break_glass_review_ms: Annotated[int, Meta(ge=60_000, le=limits.SPAN_MS_MAX)] = limits.BREAK_GLASS_REVIEW_MS_DEFAULT
     """The time within which an emergency access must be reviewed."""
     break_glass_window_ms: Annotated[int, Meta(ge=60_000, le=limits.SPAN_MS_MAX)] = limits.BREAK_GLASS_WINDOW_MS_DEFAULT
