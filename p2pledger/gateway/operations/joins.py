@@ -44,6 +44,9 @@ _TOO_MANY_TO_EXAMINE = Fault(
 CONTAINED_SKIPPED = (
     "Results may be missing: there are too many records to apply the chain to their contained resources."
 )
+UNRESOLVED_SKIPPED = (
+    "Results may be missing: some records refer to another by a search and not by its id, which a chain cannot follow."
+)
 
 
 @dataclass(slots=True)
@@ -127,6 +130,8 @@ class JoinedSearch:
                 found += self._keep(await related.targets(some, names, patient, filters))
         if join.is_reverse:
             return found
+        if any(join.has_unresolved_target(one.item, kind) for one in records):
+            self._warnings.append(UNRESOLVED_SKIPPED)
         contained = [
             replace(one, item=x) for one in records for x in join.contained(one.item) if x.resource_type == kind
         ]

@@ -102,6 +102,10 @@ class Join:
                 return True
         return False
 
+    def has_unresolved_target(self, item: ExtractedResource, kind: str) -> bool:
+        """Return whether a record names a target of this type by a condition, which no chain follows."""
+        return any(isinstance(one, str) and one.startswith(f"{kind}?") for one in self._addresses(item))
+
     @property
     def has_only_searchable_targets(self) -> bool:
         """Whether searching the other end finds every match. A record whose patient is contained is never shown."""
