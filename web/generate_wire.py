@@ -101,6 +101,7 @@ MODULES = {
         "health.wire.patient_api:AppointmentsReply",
         "health.wire.patient_api:ConsentStateReply",
         "records.wire.proxy_wire:ProxyReadReply",
+        "records.wire.proxy_wire:DuplicatesReply",
         "records.wire.wire:RecordsReply",
     ),
     "contracts": (
@@ -154,7 +155,7 @@ ENCODERS = {
         "records.wire.patient_wire:FetchOwn FetchOwnPart",
         "records.wire.portal_wire:ListReaderNotes ReaderNote SearchStaff",
         "records.wire.privacy_wire:GetScope",
-        "records.wire.proxy_wire:DraftProxyRead ListNotesAsProxy",
+        "records.wire.proxy_wire:DraftProxyRead ListNotesAsProxy ListDuplicatesAsProxy",
         "records.wire.rights_wire:PatientNote DisputedRecord CorrectionRequest",
         "records.wire.rights_wire:AddNote RequestCorrection ListCorrections",
         "records.wire.summary_wire:ListPriorities RecordWindow",

@@ -103,10 +103,14 @@ from p2pledger.records.wire.details_wire import (
 )
 from p2pledger.records.wire.discovery_wire import (
     BirthDate,
+    EmergencyNotesReply,
+    FindMerged,
     GetBirthDate,
     GetIdentity,
     GetRegistration,
     IdentityReply,
+    ListEmergencyNotes,
+    MergedReply,
     RegistrationReply,
     SharedIdentity,
 )
@@ -187,7 +191,9 @@ R = TypeVar(
     | SharedIdsReply
     | SearchReply
     | DoubtsReply
-    | TakenReply,
+    | TakenReply
+    | EmergencyNotesReply
+    | MergedReply,
 )
 StaffKind = Literal["practitioner", "service"]
 """The kinds of staff: people, and programs that sign in on their own."""
@@ -428,8 +434,10 @@ class CustodianClient:
         | StaffRequest
         | FindSharedIds
         | SearchRequest
-        | ListDoubts
-        | CreateRecords,
+        | CreateRecords
+        | ListEmergencyNotes
+        | FindMerged
+        | ListDoubts,
         kind: type[R],
         reader: SigningKey | None = None,
     ) -> R | None:
@@ -642,6 +650,19 @@ class CustodianClient:
             found += reply.details
         return found
 
+    async def with_duplicates(self, system: str, values: Sequence[str]) -> Sequence[str] | None:
+        """Return those of these patients who may have a duplicate, which is all of them if the service is too old.
+
+        A caching client returns None while the service is down.
+        """
+        reply = await self._ask_if_supported(FindMerged(system, tuple(values)), MergedReply)
+        return values if reply is None else reply.values
+
+    async def emergency_notes(self, pid: bytes) -> Sequence[bytes] | None:
+        """Return which of a patient's identities have a note, newest first, or None if the service is too old."""
+        reply = await self._ask_if_supported(ListEmergencyNotes(Bytes16(pid)), EmergencyNotesReply)
+        return None if reply is None else reply.pids
+
     async def prepare_opening(self, subject: str, pid: bytes, reason: str) -> PreparedReply:
         """Return the journal entry that a member of staff must sign to open a patient's emergency summary."""
         return await self.links.ask(self.address, PrepareOpening(subject, Bytes16(pid), reason), PreparedReply)
@@ -748,7 +769,7 @@ def _entry(record: AllowedRecord) -> IndexEntry:
 
 def _generation(request: object) -> int:
     """Return a number for the requests that were added together. A service knows either all of them or none."""
-    if isinstance(request, CreateRecords):
+    if isinstance(request, CreateRecords | ListEmergencyNotes | FindMerged):
         return 7
     if isinstance(request, EnrolForRead | ListHolders):
         return 6

@@ -33,6 +33,7 @@ _INCLUDES = {"": "", "iterate": ":iterate", "recurse": ":iterate"}
 _PATIENT = ("patient", "patient:Patient", "subject", "subject:Patient")
 _ALSO_PATIENT = ("actor", "beneficiary", "individual", "member", "target")
 """Filters that also name the patient if their value is `Patient/ID`."""
+PATIENT_FILTERS = frozenset({"patient", "subject", *_ALSO_PATIENT})
 _NOT_SERVED = Fault(404, "not-found", "This is not a resource type that is served here. GET metadata lists those.")
 _NOT_TRANSPARENT = Fault(
     400,

@@ -58,7 +58,7 @@ def may_read(account: AccountKey, key: bytes, state: StateView) -> bool:
     if key[:1] in (state_keys.CONSENT_DETAIL, state_keys.CONSENT_SIGNER, state_keys.PROXY_LIMIT):
         return queries.may_see_patient(account, key[1:17], state)
     used = break_glass.emergency_access_of(key[1:], state) if key[:1] == state_keys.BROKEN_GLASS else None
-    return used is not None and queries.pid_owner(used.pid, state) == account
+    return used is not None and queries.may_see_patient(account, used.pid, state)
 
 
 def audited_by(account: AccountKey, time_ms: int, state: StateView) -> Bytes16 | None:

@@ -1,6 +1,7 @@
 """Open a patient's emergency note in a member's home, when neither the ledger nor any service can be relied on."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 import trio
 
@@ -9,20 +10,46 @@ from p2pledger.custodian.emergency.store import EmergencyStore
 from p2pledger.custodian.node_client import home_copy_keys
 from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.hospital.merge_links import follow_links
-from p2pledger.primitives.errors import ConfigError
+from p2pledger.primitives.errors import ConfigError, Rejected
 from p2pledger.records.emergency import OpenedSummary
 from p2pledger.records.judge.state_copy import FOLDER
 from p2pledger.sdk.connector import Connector
 
 
-def open_note(connection: Connector, summaries: EmergencyStore, pid: bytes, reason: str) -> OpenedSummary:
-    """Check the wallet's owner against the last known state, record the opening, and decrypt the note."""
+def open_note(
+    connection: Connector, summaries: EmergencyStore, pid: bytes, reason: str, *, is_exact: bool = False
+) -> OpenedSummary:
+    """Check the wallet's owner against the last known state, record the opening, and decrypt the note.
+
+    Of the notes of a patient's merged identities, this opens the newest, or with `is_exact` the one of `pid` itself.
+    """
     session, home, reader = connection.session, connection.home(), connection.persona()
     linked = _follow_links(connection, pid)
     known = LastKnownState(home.layout.root / FOLDER, home_copy_keys(home), open_tables(home, custodian_of(home)))
-    if not known.check_opening(pid, reader, session.now_ms(), linked):
+
+    def check(one: bytes) -> bool:
+        return known.check_opening(one, reader, session.now_ms(), [other for other in (pid, *linked) if other != one])
+
+    noted = [one for one in summaries.newest_first((pid, *known.duplicates(pid))) if _passes(partial(check, one))]
+    chosen = pid if is_exact or not noted else noted[0]
+    if not check(chosen):
         session.say("warning: this machine has no copy of the patient's consents, so they have not been checked")
-    return summaries.open(pid, reader, reason, session.now_ms())
+    if chosen != pid:
+        session.say(f"the patient has left this note under the merged identity {chosen.hex()}")
+    for one in (one for one in noted if one != chosen):
+        session.say(
+            "warning: the patient has left a further note under a merged identity. To read it, run "
+            f"'p2pledger access emergency open {one.hex()} --exact'"
+        )
+    return summaries.open(chosen, reader, reason, session.now_ms())
+
+
+def _passes(check: Callable[[], object]) -> bool:
+    try:
+        check()
+    except Rejected:
+        return False
+    return True
 
 
 def _follow_links(connection: Connector, pid: bytes) -> Sequence[bytes]:

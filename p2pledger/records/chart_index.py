@@ -52,6 +52,8 @@ class ChartIndex:
     pid: bytes
     custodian: bytes
     entries: tuple[IndexEntry, ...]
+    duplicates: tuple[bytes, ...] = ()
+    """In an index file: the merged identities that have further records, each in an index of its own."""
 
     @staticmethod
     def of(manifests: Sequence[Manifest], *, with_earlier: bool = False) -> "ChartIndex":
@@ -122,6 +124,8 @@ class ChartIndex:
             "custodian": self.custodian.hex(),
             "records": [_written(entry) for entry in self.entries],
         }
+        if self.duplicates:  # Earlier releases ignore this member.
+            document["duplicates"] = [one.hex() for one in self.duplicates]
         return json.dumps(document, indent=1) + "\n"
 
     @staticmethod
@@ -134,7 +138,8 @@ class ChartIndex:
             if parts["format"] != _FORMAT:
                 raise InvalidInput(f"not a chart index: format {parts['format']!r}, this version reads {_FORMAT!r}")
             entries = tuple(_read(one) for one in parts["records"])
-            return ChartIndex(_handle(parts["pid"]), _handle(parts["custodian"]), entries)
+            duplicates = tuple(map(_handle, parts.get("duplicates", ())))
+            return ChartIndex(_handle(parts["pid"]), _handle(parts["custodian"]), entries, duplicates)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise InvalidInput(f"not a chart index: {error}") from error
 

@@ -8,7 +8,7 @@ import { pack } from '../src/core/codec'
 import { Unavailable } from '../src/core/errors'
 import { dueMsOf } from '../src/core/rights'
 import { type Holding, bundleOf } from '../src/patient/rights/fhir-bundle'
-import { collectFromGateway } from '../src/patient/rights/gateway-records'
+import { collectWith, exactAnswer } from '../src/patient/rights/gateway-records'
 import { completeSummary, summaryOf } from '../src/patient/rights/summary-document'
 import { wrap } from '../src/patient/rights/text-pictures'
 import { postToGateway } from '../src/patient/sources'
@@ -111,7 +111,7 @@ async function collected(answers: Record<string, object | number>, keys: string[
     const answer = all[target] ?? all[target.split('?')[0]!] ?? found([])
     return pack(typeof answer === 'number' ? [answer, new Uint8Array()] : [200, utf8(JSON.stringify(answer))])
   }
-  await collectFromGateway(ask, {
+  await collectWith(async (target) => exactAnswer(await ask(target)), {
     add: (some) => void keys.push(...some.map((one) => one.key)),
     lacks: (why) => void gaps.push(why),
   })

@@ -85,8 +85,11 @@ def store(connection: Connection, file: Path) -> None:
 @click.option(
     "--reason", required=True, help="Why you are opening the note. The patient and the reviewer will read this."
 )
+@click.option(
+    "--exact", "is_exact", is_flag=True, help="Open the note of this pid, even if a merged identity has a newer one."
+)
 @with_connection
-def open_(connection: Connection, pid: bytes, reason: str) -> None:
+def open_(connection: Connection, pid: bytes, reason: str, is_exact: bool = False) -> None:
     """Print a patient's emergency note without contacting the ledger.
 
     The opening is first recorded in the journal. If the ledger is reachable, break the glass instead, with
@@ -98,7 +101,7 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
 
     from p2pledger.hospital.emergency_notes import open_note
 
-    shown = open_note(connection, _summary_store_in_outages(connection), pid, reason)
+    shown = open_note(connection, _summary_store_in_outages(connection), pid, reason, is_exact=is_exact)
     sys.stdout.buffer.write(shown.content)
     sys.stdout.flush()
     say(

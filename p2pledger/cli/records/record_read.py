@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, cosigner, vault_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, cosigner, tables_of, vault_of, with_connection
 from p2pledger.cli.common.drafts import make_draft
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import DurationValue, Hex, ref_of
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from p2pledger.records.chart_index import ChartIndex
     from p2pledger.records.reader import ReadResult, Source
     from p2pledger.records.tickets import Ticket
+    from p2pledger.records.vault import Vault
     from p2pledger.sdk.record_access import WantedAccess
     from p2pledger.wallet.keyring import PersonKeys
 
@@ -73,7 +74,7 @@ def index(
     if did is not None and with_earlier:
         raise InvalidInput("a proxy cannot read earlier versions; leave out --earlier")
     vault = vault_of(connection, connection.organisation())
-    manifests = list(vault.chart(pid))
+    manifests, duplicates = list(vault.chart(pid)), _warn_of_duplicates(connection, vault, pid, "index")
     if not manifests:
         raise InvalidInput(f"the vault has no batch for patient {pid.hex()}")
     found = ChartIndex.of(manifests, with_earlier=with_earlier)
@@ -82,11 +83,25 @@ def index(
     if did is not None and _is_limited_reader(connection, pid, did):
         found = replace(found, entries=tuple(one for one in found.entries if not one.labels))
         say("this proxy's powers leave out sensitive records, so the index does too")
+    found = replace(found, duplicates=duplicates)
     if target is None:
         sys.stdout.write(found.dump())
     else:
         write_new(target, found.dump().encode(), 0o600)
     say(f"{counted(len(found.entries), 'record')} that permitted readers can decrypt")
+
+
+def _warn_of_duplicates(connection: Connection, vault: "Vault", pid: bytes, command: str) -> tuple[bytes, ...]:
+    """Name the merged identities that have further records in the vault, and return them."""
+    from p2pledger.custodian.reads.duplicates import latest_duplicates
+
+    merged = latest_duplicates(tables_of(connection), pid, None)
+    duplicates = tuple(one for one in merged if next(vault.chart(one), None) is not None)
+    for one in duplicates:
+        say(
+            f"warning: this patient has further records under a merged identity; run 'record {command} {one.hex()}' too"
+        )
+    return duplicates
 
 
 def _is_limited_reader(connection: Connection, pid: bytes, did: bytes) -> bool:
@@ -271,7 +286,9 @@ def handover(connection: Connection, pid: bytes, folder: Path) -> None:
     from p2pledger.records.objects.objects import DirectoryStore
     from p2pledger.records.patient_export import hand_over
 
-    records = hand_over(vault_of(connection, connection.organisation()), pid, DirectoryStore(folder))
+    vault = vault_of(connection, connection.organisation())
+    _warn_of_duplicates(connection, vault, pid, "handover")
+    records = hand_over(vault, pid, DirectoryStore(folder))
     if not records:
         raise InvalidInput(f"the vault has no record of patient {pid.hex()}")
     connection.session.show({"pid": pid, "records": records, "folder": folder})
@@ -386,6 +403,11 @@ def _chosen(index_file: Path | None, classes: tuple[str, ...], refs: tuple[str, 
     if sum((bool(classes), bool(refs), is_all)) != 1:
         raise InvalidInput("choose the records with exactly one of --class NAME, --record BATCH/INDEX and --all")
     found = ChartIndex.load(read_text(index_file, CHARACTERS_MAX))
+    for one in () if refs else found.duplicates:
+        say(
+            "warning: this index lacks the records of a merged identity of this patient. Ask the custodian for the "
+            f"index of {one.hex()} too"
+        )
     if is_all:
         return found
     return found.of_classes(*classes) if classes else found.of_records([ref_of(text) for text in refs])

@@ -12,9 +12,11 @@ from pathlib import Path
 
 from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.patients.reviews import ReviewRows
+from p2pledger.custodian.reads.duplicates import latest_duplicates
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health import parameters
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
+from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.queries import custodian_of
 from p2pledger.primitives.errors import Code, Rejected, StoreError
 from p2pledger.records.judge.chain_judge import consents_in, decide_by_rule
@@ -50,6 +52,16 @@ class LastKnownState:
             with suppress(StoreError), closing(CopyFile(path, self.keys, "ro")) as file:
                 return self._check(CopiedState(file), pid, names, person, now_ms)
         return False
+
+    def duplicates(self, pid: bytes) -> list[bytes]:
+        """Return the identities that are merged with a patient. Raises StoreError."""
+        on_chain = None
+        for path in self._newest_first():
+            with suppress(StoreError), closing(CopyFile(path, self.keys, "ro")) as file:
+                state = CopiedState(file)
+                on_chain = None if custodian_of(pid, state) is None else status_of(pid, state).merged
+                break
+        return latest_duplicates(self.tables, pid, on_chain)
 
     def _newest_first(self) -> list[Path]:
         heights = dict[Path, int]()

@@ -6,7 +6,7 @@ this machine's own sequence, which only protocol version 4 can log. Under earlie
 
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -123,6 +123,11 @@ class EmergencyStore:
         """Return when a patient wrote her emergency summary, or None if she has left none."""
         data = self._reading(lambda: self._tables.get(CAPSULES, pid))
         return None if data is None else read_capsule(data).made_ms
+
+    def newest_first(self, pids: Iterable[bytes]) -> list[bytes]:
+        """Return those of these identities that have a summary, starting with that of the newest."""
+        made = {pid: made_ms for pid in pids if (made_ms := self.made_ms(pid)) is not None}
+        return sorted(made, key=made.__getitem__, reverse=True)
 
     def count(self) -> int:
         """Return the number of patients who have left a summary."""

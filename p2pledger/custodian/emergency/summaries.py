@@ -16,6 +16,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.emergency.store import EmergencyStore
+from p2pledger.custodian.reads.duplicates import own_duplicates
 from p2pledger.custodian.reads.external_readers import ReaderDirectory
 from p2pledger.custodian.reads.reader_judge import ReaderJudge
 from p2pledger.custodian.staff.registration import Staff
@@ -31,7 +32,7 @@ from p2pledger.records.wire.custodian_wire import (
     ShowSummary,
     SummaryReply,
 )
-from p2pledger.records.wire.discovery_wire import EmergencyNote, KeepEmergencyNote
+from p2pledger.records.wire.discovery_wire import EmergencyNote, EmergencyNotesReply, KeepEmergencyNote
 from p2pledger.service.jobs import repeat
 from p2pledger.wallet.keyring import OrganisationWallet
 
@@ -89,6 +90,11 @@ class Summaries:
     def has_note(self, pid: bytes) -> bool:
         """Return whether a patient has left an emergency summary. This call blocks."""
         return self.store.made_ms(pid) is not None
+
+    async def notes_of(self, pid: bytes) -> EmergencyNotesReply:
+        """Return which of a patient's identities have an emergency summary. Raises Unavailable or StoreError."""
+        pids = (pid, *await own_duplicates(self.ledger(), self.staff.tables, pid))
+        return EmergencyNotesReply(tuple(map(Bytes16, await trio.to_thread.run_sync(self.store.newest_first, pids))))
 
     async def keep(self, request: KeepEmergencyNote) -> None:
         """Store the emergency summary that a patient has sent. Raises Rejected(E_FORMAT) or Unavailable."""

@@ -146,12 +146,16 @@ class ChartLists:
             classes = (await RecordSafeguards.of(judge, purpose, None, self._vault, self.wholes)).classes
             leaves_related_types = classes is not None and bool(classes.unidentified)
         reply = ChangedReply(allowed, stamp if is_lasting else terms, leaves_related_types, None, only_adds)
-        if allowed.parts or (held.merged and judge.is_closed_by_merge(purpose)):
+        is_explained = bool(allowed.parts or (held.merged and judge.is_closed_by_merge(purpose)))
+        # After a change of number, all of a patient's records are her duplicate's.
+        is_open_but_empty = bool(held.merged) and not is_explained and await self._is_open(judge, request.question)
+        if is_explained or is_open_but_empty:
             merged = (Bytes16(other.pid) for height, other in held.merged if height != AFTER_EVERY_BLOCK)
             reply = structs.replace(reply, merged=tuple(merged))
         if allowed.parts:
             return structs.replace(reply, is_restricted_here=await self._has_tied_records(judge, purpose))
-        reply = structs.replace(reply, stamp=await self._empty_stamp(judge, request.question, terms))
+        stamp = await self._empty_stamp(judge, request.question, terms)
+        reply = structs.replace(reply, stamp=stamp.removesuffix(OPEN_MARK) + OPEN_MARK if is_open_but_empty else stamp)
         refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
         card = await self._refusing_card(judge, request.question)
         return structs.replace(reply, refusing_card=card, is_restricted_here=judge.is_restricted_here(refusal))
@@ -267,8 +271,13 @@ class ChartLists:
         """Return the stamp of an empty list. Another member's gateway needs it to tell a loss from a refusal."""
         if not terms.startswith(LOSS_MARK) and await self._may_lack_all(request.pid):
             terms = DOUBT_MARK + terms[-len(DOUBT_MARK) :]
-        if self._custodian is None or not terms.startswith((LOSS_MARK, DOUBT_MARK)):
-            return terms
+        is_marked = terms.startswith((LOSS_MARK, DOUBT_MARK))
+        return terms + OPEN_MARK if is_marked and await self._is_open(judge, request) else terms
+
+    async def _is_open(self, judge: ReaderJudge, request: ListAllowed) -> bool:
+        """Return whether the reader could see some ordinary records, if there were any. A replica cannot tell."""
+        if self._custodian is None:
+            return False
         who = judge.who
         query = CoverageQuery(
             judge.ledger,
@@ -279,7 +288,7 @@ class ChartLists:
             request.purpose,
             who.colleague,
         )
-        return terms + OPEN_MARK if {*(await query.of(request.pid)).values()} - {"none"} else terms
+        return bool({*(await query.of(request.pid)).values()} - {"none"})
 
     async def _may_lack_all(self, pid: bytes) -> bool:
         return self._lost is not None and await trio.to_thread.run_sync(self._lost.may_lack_all, pid)

@@ -13,6 +13,7 @@ from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.consents.reader_notes import ReaderNotes
 from p2pledger.custodian.reads.chart_lists import ChartLists
 from p2pledger.custodian.reads.coverage import CoverageQuery
+from p2pledger.custodian.reads.duplicates import own_duplicates
 from p2pledger.health import state_keys
 from p2pledger.health.consent import proxies
 from p2pledger.health.consent.proxies import Proxy
@@ -24,7 +25,7 @@ from p2pledger.health.identity.directory import Identity
 from p2pledger.health.vocabulary import Power
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.primitives.ids import AccountKey
+from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.reader import ask_for
 from p2pledger.records.staff_access import SESSION_MS
 from p2pledger.records.wire.custodian_wire import AllowedPart, SummaryPageReply
@@ -32,6 +33,8 @@ from p2pledger.records.wire.portal_wire import ReaderNote, ReaderNotesReply
 from p2pledger.records.wire.proxy_wire import (
     DraftedAccess,
     DraftProxyRead,
+    DuplicatesReply,
+    ListDuplicatesAsProxy,
     ListNotesAsProxy,
     ProxyReadReply,
     ProxyRequest,
@@ -52,9 +55,11 @@ class ProxyRequests:
     cards: Cards
     notes: ReaderNotes
 
-    async def answer(self, account: AccountKey, request: ProxyRequest) -> ProxyReadReply | ReaderNotesReply:
+    async def answer(
+        self, account: AccountKey, request: ProxyRequest
+    ) -> ProxyReadReply | ReaderNotesReply | DuplicatesReply:
         """Answer a proxy. Raises Rejected(E_ROLE) unless the caller has the power that the request needs."""
-        power: Power = "read" if isinstance(request, DraftProxyRead) else "consent"
+        power: Power = "read" if isinstance(request, DraftProxyRead | ListDuplicatesAsProxy) else "consent"
         found = await self.acting(request.pid, account, power)
         if found is None:
             raise Rejected(Code.E_ROLE, f"this key does not belong to a proxy who may {power} for this patient")
@@ -63,6 +68,9 @@ class ProxyRequests:
                 return await self._draft_read(*found, request)
             case ListNotesAsProxy():
                 return ReaderNotesReply(await self._visible_notes(found[1]))
+            case ListDuplicatesAsProxy():
+                pids = await own_duplicates(self.ledger(), self.cards.tables, request.pid)
+                return DuplicatesReply(tuple(map(Bytes16, pids)))
         assert_never(request)
 
     async def acting(self, pid: bytes, account: AccountKey, power: Power) -> tuple[Identity, Proxy] | None:

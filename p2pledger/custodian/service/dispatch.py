@@ -39,6 +39,7 @@ from p2pledger.custodian.reads.chart_discovery import ChartDiscovery
 from p2pledger.custodian.reads.chart_lists import ChartLists
 from p2pledger.custodian.reads.coverage import CoverageQuery
 from p2pledger.custodian.reads.deciding_state import NOBODY, check_on_copy, own_consents, own_patient, own_row
+from p2pledger.custodian.reads.duplicates import with_duplicates
 from p2pledger.custodian.reads.external_readers import ReaderDirectory
 from p2pledger.custodian.reads.judge_requests import JudgeRequests
 from p2pledger.custodian.reads.lost_records import LostRecords
@@ -137,11 +138,14 @@ from p2pledger.records.wire.discovery_wire import (
     ConfirmChart,
     DiscoveryRequest,
     FindChart,
+    FindMerged,
     GetBirthDate,
     GetIdentity,
     GetRegistration,
     IdentityReply,
     KeepEmergencyNote,
+    ListEmergencyNotes,
+    MergedReply,
     ReadEmergencyNote,
     RegistrationReply,
 )
@@ -502,6 +506,13 @@ class CustodianDispatcher:
             case GetRegistration():
                 found = await trio.to_thread.run_sync(registered_patient, self._directory, self.lost, request.pid)
                 return RegistrationReply(found)
+            case FindMerged():
+                tables = self.staff.tables
+                return MergedReply(
+                    await trio.to_thread.run_sync(with_duplicates, tables, request.system, request.values)
+                )
+            case ListEmergencyNotes():
+                return await self.summaries.notes_of(request.pid)
             case KeepEmergencyNote():
                 await self.summaries.keep(request)
                 return Done()

@@ -17,10 +17,12 @@ from p2pledger.records.wire.details_wire import KeepDetails, ListDetails, ListGa
 from p2pledger.records.wire.discovery_wire import (
     ConfirmChart,
     FindChart,
+    FindMerged,
     GetBirthDate,
     GetIdentity,
     GetRegistration,
     KeepEmergencyNote,
+    ListEmergencyNotes,
     ReadEmergencyNote,
 )
 from p2pledger.records.wire.effects_wire import DescribeEffects, NameEssentials, NameRecords, NameVisits, PreviewEffects
@@ -127,7 +129,7 @@ _TABLE = (
     (wire.ProposeUpstreamConsent, OWN, FAILS),
     # Patients, their keys and their proxies
     (wire.FindPerson | wire.FindIdentifier | wire.ListIdentifiers | ListHolders, OWN, ANSWERED),
-    (GetBirthDate | GetIdentity | GetRegistration, OWN, ANSWERED),
+    (GetBirthDate | GetIdentity | GetRegistration | FindMerged, OWN, ANSWERED),
     (EnrolPatients | EnrolWithDetails | EnrolForRead | EnrolInEmergency | ListWaitingPatients, OWN, ANSWERED),
     (IdentifyPatient, OWN, FAILS),
     (ExchangeSpareKeys, OWN | PATIENT, FAILS),
@@ -142,6 +144,7 @@ _TABLE = (
     (SearchStaff, PATIENT, FAILS),
     # Emergencies
     (wire.CosignEmergency | wire.PrepareOpening | wire.OpenSummary | wire.ShowSummary, OWN, ANSWERED),
+    (ListEmergencyNotes, OWN, ANSWERED),
     (wire.KeepSlip | ReadEmergencyNote, OWN | PARTNER, ANSWERED),
     (KeepEmergencyNote, PATIENT, FAILS),
     # The log

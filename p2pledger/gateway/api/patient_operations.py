@@ -9,9 +9,9 @@ from starlette.routing import Route
 from p2pledger.gateway.api.handlers import Authenticate
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.ips import BUNDLE_PROFILE, COMPOSITION_PROFILE, summary_reply
-from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.api.responses.reply import HttpReply, with_further_note
 from p2pledger.gateway.api.responses.resources import document_reply, emergency_summary_reply
-from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
+from p2pledger.gateway.operations.emergency_summary import EmergencySummaries, FoundSummary
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.requests import unsupported
 from p2pledger.service.http.errors import Fault, RequestError
@@ -40,11 +40,13 @@ class PatientOperations:
         """Return an International Patient Summary. Breaking the glass opens the patient's own summary, if any."""
         query = await authenticate(request, "Patient", "r")
         patient = self.reads.valid_id("Patient", request.path_params["id"])
-        if not _asks_for_ips(request) and query.named_purpose == "BTG" and not query.caller.is_patient:
-            deposited = await self.emergency.open(query, patient)
-            if deposited is not None:
-                return emergency_summary_reply(deposited)
-        return summary_reply(self.reads.urls, await self.reads.summary(query, patient, self.organisation))
+        is_emergency = not _asks_for_ips(request) and query.named_purpose == "BTG" and not query.caller.is_patient
+        found = await self.emergency.open(query, patient) if is_emergency else FoundSummary()
+        if found.released is not None:
+            reply = emergency_summary_reply(found.released)
+        else:
+            reply = summary_reply(self.reads.urls, await self.reads.summary(query, patient, self.organisation))
+        return with_further_note(reply) if found.has_further else reply
 
     async def _pix(self, authenticate: Authenticate, request: Request) -> HttpReply:
         query, given = await authenticate(request, "Patient", "s"), request.query_params

@@ -1,7 +1,8 @@
 """Open the emergency summary that a patient has left with us, for staff who break the glass.
 
 It can be opened even while the chain cannot decide, if the chain's last known state allows it: the reader signs for it
-first, and the log gets the entry later.
+first, and the log gets the entry later. Each of a patient's merged identities can have a summary. The newest one opens,
+and is decided and logged under its own identity.
 """
 
 from collections.abc import Sequence
@@ -48,6 +49,15 @@ _CONSENTS_UNKNOWN = Fault(
 
 
 @dataclass(frozen=True, slots=True)
+class FoundSummary:
+    """What a reader gets of a patient's emergency summaries."""
+
+    released: Released | None = None
+    has_further: bool = False
+    """Whether another of her identities has a summary that the reader could open too."""
+
+
+@dataclass(frozen=True, slots=True)
 class EmergencySummaries:
     """Opens the emergency summaries that patients have deposited with the organisation."""
 
@@ -55,8 +65,8 @@ class EmergencySummaries:
     decisions: Decisions
     timing: DecisionTiming = field(default_factory=DecisionTiming)
 
-    async def open(self, query: RecordQuery, patient: str) -> Released | None:
-        """Return the patient's emergency summary, or None if there is none. Raises RequestError."""
+    async def open(self, query: RecordQuery, patient: str) -> FoundSummary:
+        """Open the patient's newest emergency summary, if there is one. Raises RequestError."""
         member = await self.directory.member(query.caller)
         if not member.reader.may_break_glass:
             raise refusal(query, member)
@@ -65,13 +75,34 @@ class EmergencySummaries:
         if pid is None:
             await self.timing.wait()
             raise RequestError(NOT_FOUND)
-        try:
-            prepared = await self._prepare_offline(query, requester, pid)
+        if not (noted := await self._with_summaries(query, requester, pid)):
+            return FoundSummary()
+        found = await self._follow_links(patient, pid)
+        if found is not None and [*noted] != [pid]:  # A link may just have turned out to be gone.
+            noted = await self._with_summaries(query, requester, pid)
+        plans = await self._plans(requester, pid, noted, found)
+        allowed = [one for one in noted if any(request.should_allow for request in plans[one])]
+        # A merge must not widen a token that names one patient.
+        chosen = next((one for one in allowed if one == pid or query.caller.patient is None), pid)
+        released = await self._open(query, requester, chosen, plans[chosen]) if chosen in plans else None
+        return FoundSummary(released, any(one != chosen for one in allowed))
+
+    async def _with_summaries(self, query: RecordQuery, requester: Requester, pid: bytes) -> Sequence[bytes]:
+        """Return those of a patient's identities that have a summary, newest first."""
+        if (noted := await self.directory.custodian.emergency_notes(pid)) is not None:
+            return noted
+        try:  # A vault service of release 0.4.0 can only be asked about one identity.
+            await self._prepare_offline(query, requester, pid)
         except RequestError as failure:
             if failure.fault is not NOT_FOUND:
                 raise
-            return None
-        requests = await self._plan(requester, pid, await self._follow_links(patient, pid))
+            return ()
+        return (pid,)
+
+    async def _open(
+        self, query: RecordQuery, requester: Requester, pid: bytes, requests: Sequence[Request]
+    ) -> Released:
+        """Open one identity's summary, by the chain's decision or else by a journal entry."""
         try:
             grant, content = await self._open_with_decision(requester, pid, requests)
         except (Unavailable, PeerFault, RequestError) as failure:
@@ -79,7 +110,7 @@ class EmergencySummaries:
             if not (is_outage and (await judged_without_quorum(requests[0], requester)).should_allow):
                 raise
             grant = Grant(Basis.JOURNAL, pid, requester.purpose)
-            content = await self._open_offline(query, requester, pid, prepared)
+            content = await self._open_offline(query, requester, pid)
         return await gate.release_document(query, LogEntry("operation"), grant, content)
 
     async def _follow_links(self, patient: str, pid: bytes) -> ServerPatients | None:
@@ -103,15 +134,19 @@ class EmergencySummaries:
             _log.warning("links_not_followed", reason="the search for linked Patients fails or takes long")
         return found
 
-    async def _plan(self, requester: Requester, pid: bytes, found: ServerPatients | None) -> list[Request]:
-        """Return the access requests, which say what the chain should decide. Raises RequestError."""
-        directory = self.directory
+    async def _plans(
+        self, requester: Requester, pid: bytes, noted: Sequence[bytes], found: ServerPatients | None
+    ) -> dict[bytes, list[Request]]:
+        """Return each identity's access requests, which say what the chain should decide. Raises RequestError."""
+        directory, plans = self.directory, dict[bytes, list[Request]]()
         try:
             linked = None if found is None else await directory.custodian.preview_links(pid, found)
-            chart, ordinary = await directory.chart(pid, linked or ()), await directory.ordinary(pid, "Patient")
+            for one in noted:
+                chart = await directory.chart(one, [other for other in (pid, *(linked or ())) if other != one])
+                plans[one] = chart.plan(requester, await directory.ordinary(one, "Patient"))
         except (Unavailable, PeerFault) as error:
             raise RequestError(_CONSENTS_UNKNOWN, str(error)) from error
-        return chart.plan(requester, ordinary)
+        return plans
 
     async def _open_with_decision(
         self, requester: Requester, pid: bytes, requests: Sequence[Request]
@@ -140,13 +175,11 @@ class EmergencySummaries:
                 raise RequestError(NOT_REGISTERED_YET) from error
             raise (RequestError(NOT_FOUND) if error.code is Code.E_NOT_FOUND else error) from error
 
-    async def _open_offline(
-        self, query: RecordQuery, requester: Requester, pid: bytes, prepared: PreparedReply | None
-    ) -> bytes:
+    async def _open_offline(self, query: RecordQuery, requester: Requester, pid: bytes) -> bytes:
         """Sign the journal entry and open the summary, while the chain cannot decide. Raise NO_LEDGER if that fails."""
         chain, reason = self.directory.ledger.founding.chain, (requester.reason or b"").decode()
         for _ in range(_TRIES):
-            if prepared is None:
+            if (prepared := await self._prepare_offline(query, requester, pid)) is None:
                 break
             signature = sign_opening(requester.keys.signing, chain, prepared.opening)
             try:
@@ -154,5 +187,4 @@ class EmergencySummaries:
             except Rejected as error:
                 if error.code is not Code.E_STATE:
                     raise
-            prepared = await self._prepare_offline(query, requester, pid)
         raise RequestError(NO_LEDGER)

@@ -20,6 +20,7 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE, NO_SERVICE, NOT_FOUND
+from p2pledger.gateway.operations.listed_duplicates import ListedDuplicates
 from p2pledger.gateway.operations.related import Related, RelatedRecords
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.joins import Criteria, Join, SortKey, names_in_chain
@@ -181,6 +182,8 @@ class JoinedSearch:
             return await self._among(criteria, [[]], most)
         unsearched = () if first.has_only_searchable_targets else await self._unsearched(criteria, first)
         others = [item for one in first.branches if one.is_searchable for item in await self._narrow(one, first_max)]
+        if not first.is_reverse and self.related.query.only_reads:
+            self._warnings += await ListedDuplicates(self.related.records, self.related.query).warnings_for(others)
         rest = replace(criteria, joins=tuple(one for one in criteria.joins if one is not first))
         kind = criteria.resource_type
         links = self._named_by(others, first, kind) if first.is_reverse else _referring(others, first)

@@ -41,6 +41,7 @@ from p2pledger.gateway.upstream.client import skipping_silent_types
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT, failures_among
 from p2pledger.gateway.upstream.pace import GUEST_SHARE, Pace
 from p2pledger.health.access.leases import LEASE, is_lease
+from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK
 from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.health.fhir.search.ranking import Ranking
 from p2pledger.primitives.ids import Bytes16
@@ -85,6 +86,9 @@ class Disclosure:
     further_warnings: Sequence[str]
     """Warnings that are not sent to a gateway of release 0.2.0, which would treat them as a failure."""
     is_cut: bool = False
+    duplicates: tuple[Bytes16, ...] = ()
+    """As in `ListedPage`. A guest who cannot be told of them in this way gets a warning."""
+    has_closed_duplicate: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +163,7 @@ class MemberRequests:
         if page is None and not guest.needed:
             page = await self._nothing(read.query, read.visit, chart)
         if page is not None and not guest.needed:
-            return await self._disclose(read, page)
+            return await self._with_duplicates(read, await self._disclose(read, page), chart)
         if is_open:
             await self._log_search(read)
         offer = self.offers.make(read.leased or read.ask, guest, _counted(read, page) if is_open else None)
@@ -305,6 +309,30 @@ class MemberRequests:
         released = await gate.release(read.query, read.entry, replace(page, warnings=tuple(warnings)), directory)
         self.pages.remember(read.ask.search, read.part, page)
         return Disclosure(released, keys.pop(), _listing(read.ask, page, read.part.ranking), further, page.is_cut)
+
+    async def _with_duplicates(self, read: _Read, disclosure: Disclosure, chart: PatientChart) -> Disclosure:
+        """Name the patient's open duplicates to a gateway, which goes on to ask for them. Other guests are warned."""
+        further, requester = [one for one in disclosure.further_warnings if one != _DUPLICATE], read.visit.requester
+        authoriser, directory = self.records.authoriser, self.records.authoriser.directory
+        on_chain = [one.pid for height, one in chart.rules.held.merged if height != AFTER_EVERY_BLOCK]
+        pids: list[bytes | None] = []
+        if read.visit.patient == NOBODY and read.ask.search.types != ("Patient",):  # Only a duplicate has a Patient.
+            pids += on_chain
+        elif _DUPLICATE in disclosure.further_warnings and read.leased is not None:
+            others = await authoriser.merged(read.query, requester, read.visit.patient)
+            pids += [await directory.pid_for(one, requester.purpose) for one in others]
+        if read.leased is None:
+            return replace(disclosure, further_warnings=[*further, _DUPLICATE]) if pids else disclosure
+        # For a later page, the guest checks that the merge still holds, also with an identity that has no Patient.
+        named = dict.fromkeys(filter(None, (*pids, *(() if read.ask.names is None else on_chain))))
+        charts = [await PatientChart.of(directory, pid, "Patient") for pid in named]
+        opened = tuple([Bytes16(one.pid) for one in charts if await one.is_open_by_policies(requester)])
+        return replace(
+            disclosure,
+            further_warnings=further if pids else disclosure.further_warnings,
+            duplicates=opened,
+            has_closed_duplicate=not {*pids} <= {*opened},
+        )
 
     async def _directory(self, query: RecordQuery, page: Page) -> list[GrantedRecord]:
         """Return the directory records that a page refers to."""

@@ -21,6 +21,7 @@ from p2pledger.gateway.operations.cursors import CURSOR, Cursors, PageCursor
 from p2pledger.gateway.operations.includes import IncludedRecords
 from p2pledger.gateway.operations.joins import JoinedSearch
 from p2pledger.gateway.operations.last_n import LAST_N, MAX, NOT_LAST_N, latest, require_last_n
+from p2pledger.gateway.operations.listed_duplicates import ListedDuplicates
 from p2pledger.gateway.operations.record_graphs import around_encounter
 from p2pledger.gateway.operations.related import RelatedRecords
 from p2pledger.gateway.people.directory import PeopleDirectory
@@ -227,6 +228,7 @@ class SearchPages(Value, frozen=True):
         has_more = _has_more(cursor, page)
         page = page if cursor.count else replace_field(page, records=())
         included = await self._included(cursor, page.records, is_first=is_first)
+        page = page.with_warnings(await self._unfollowed_merges(cursor, page))
         new = [one for one in included.found.values() if _name_hash(one.item) not in cursor.included]
         marks = (*cursor.included, *(_name_hash(one.item) for one in new))[:_INCLUDED_MAX] if cursor.directory else ()
         following = [(CURSOR, self.cursors.seal(replace(cursor.after(), included=marks)))] if has_more else None
@@ -247,6 +249,12 @@ class SearchPages(Value, frozen=True):
             is_list=cursor.is_list and not self.query.caller.is_patient,
             previous_url=self._previous_url(cursor),
         )
+
+    async def _unfollowed_merges(self, cursor: PageCursor, page: Page) -> list[str]:
+        """Return the warnings for a list's `_revinclude`. With several sources, that searches each chart as a whole."""
+        has_referrers = cursor.is_list and any(name.startswith("_revinclude") for name, _ in cursor.includes)
+        is_by_reference = has_referrers and upstream_source(self.records) is self.records
+        return await self._duplicates.warnings_for(page.items) if is_by_reference else []
 
     async def _listed_page(self, cursor: PageCursor) -> tuple[Page, PageCursor]:
         """Return a page's results, and its cursor with what later pages must know about their order."""
@@ -302,6 +310,18 @@ class SearchPages(Value, frozen=True):
             found = await self.records.search(self.query, cursor.types, cursor.patient, filters, candidates)
             chosen = gate.select_granted(self.query, latest(found.records, int(most)), part)
             return replace_field(chosen, warnings=found.warnings, is_merged=found.is_merged)
+        if not (cursor.is_list and self.query.only_reads):
+            return await self._matches(cursor, part)
+        # A page link keeps the reader's own filters, so that it names no duplicate and follows a separation.
+        parameters, warnings = await self._duplicates.added_to(resource_type, cursor.parameters)
+        return (await self._matches(replace(cursor, parameters=tuple(parameters)), part)).with_warnings(warnings)
+
+    @property
+    def _duplicates(self) -> ListedDuplicates:
+        return ListedDuplicates(self.records, self.query)
+
+    async def _matches(self, cursor: PageCursor, part: Slice) -> Page:
+        resource_type = cursor.types[0]
         if cursor.joins:
             return await self._joined(cursor, part)
         served = self.interface.types.get(resource_type)

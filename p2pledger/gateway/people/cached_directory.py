@@ -107,6 +107,10 @@ class CachingCustodianClient(CustodianClient):
         ask = partial(CustodianClient.enrol_for_read, self, system, entries, wait_s)
         return await self.cache.ask(("enrol", system, *entries), ask)
 
+    async def with_duplicates(self, system: str, values: Sequence[str]) -> Sequence[str] | None:
+        ask = partial(CustodianClient.with_duplicates, self, system, values)
+        return await self.cache.ask_or(("merged", system, *values), ask, None)
+
     async def handles(self, pid: bytes, names: Sequence[tuple[HandleKind, str]]) -> tuple[bytes, ...]:
         ask = partial(CustodianClient.handles, self, pid, names)
         if [*names] == [DUMMY_NAME]:  # Nobody uses the reply, so its loss must not close a chart.

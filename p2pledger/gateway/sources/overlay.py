@@ -59,7 +59,7 @@ from p2pledger.service.http.memory import released_on_failure, separate_account
 _LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
 """The types whose records need not name their patient, and are found through the records that refer to them."""
 _NOT_LOCATED = "Records may be missing, because the gateway's database is unavailable. Try again shortly."
-_MERGE_UNKNOWN = "The records of a merged chart may be missing, because the vault service is unavailable."
+MERGE_UNKNOWN = "The records of a merged chart may be missing, because the vault service is unavailable."
 _NOT_ENROLLED = "The records of a merged chart may be missing, because the hospital's database is unavailable."
 V = TypeVar("V", Match, GrantedRecord)
 
@@ -351,7 +351,7 @@ class OverlayReader:
         if not cached <= current:
             raise RequestError(NO_SERVICE, "a merge has been undone since the vault service last answered")
         confirmed = current - {one.pid for one in (chart.held, *chart.judge.unconfirmed)}
-        return [] if confirmed <= cached else [_MERGE_UNKNOWN]
+        return [] if confirmed <= cached else [MERGE_UNKNOWN]
 
     async def _list_enough(
         self, query: RecordQuery, requester: Requester, fetch: PageFetch

@@ -45,10 +45,18 @@ from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.sources.locator import Location, Locator
+from p2pledger.gateway.sources.remote_duplicates import (
+    CLOSED_DUPLICATE,
+    IdentityPage,
+    RemoteChart,
+    duplicate_of,
+    key_for,
+)
 from p2pledger.gateway.sources.source import RefusalWithWarning
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.health.fhir.directory_types import CORE_DIRECTORY
 from p2pledger.health.fhir.inheritance import sources
+from p2pledger.health.fhir.search.ranking import Ranking
 from p2pledger.health.fhir.spans import REMARK, ExtractedResource, LeftOut, read
 from p2pledger.primitives.errors import InvalidInput, Rejected
 from p2pledger.primitives.ids import Bytes16, Millis
@@ -179,12 +187,13 @@ class RemoteGatewayReader:
     async def _file(self, query: RecordQuery, location: Location, identifier: str) -> Page:
         """Return a file. The other gateway applies the consents, and we apply the reader's scopes and limits."""
         if not query.caller.scopes.are_unlimited:
-            await self.read(query, *location.referrer.split("/", 1))
+            await self.read(query, *location.referrer.split("/")[:2])
         requester = await requester_of(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
         exchange = self._exchange(requester)
         pid = await self._pid(query, exchange, location.patient) if query.is_about(location.patient) else None
         if pid is None:
             raise RequestError(NOT_FOUND)
+        pid = duplicate_of(location.referrer) or pid
         asking = (Bytes16(self.remote.organisation), requester.keys.account, Bytes16(pid), requester.purpose)
         request = AskRecords(*asking, Millis(query.now_ms), ("Binary",), (("_id", identifier),))
         try:
@@ -269,7 +278,7 @@ class RemoteGatewayReader:
             await self.timing.wait()
             raise refusal(query, member)
         types = tuple(one for one in resource_types if one in SHARED_TYPES)
-        given = self._parameters_to_send(patient, parameters, part)
+        self._parameters_to_send(patient, parameters, part)  # This refuses a search before anybody is asked.
         if not types:
             raise RequestError(NOT_SUPPORTED)
         exchange = self._exchange(requester)
@@ -277,13 +286,18 @@ class RemoteGatewayReader:
             pid = await self._pid(query, exchange, patient)
         except RefusalWithWarning as error:
             raise RefusalWithWarning(refusal(query, member).fault, error.warning) from error
-        shown = None
+
+        async def search_identity(about: bytes, share: Slice) -> IdentityPage | None:
+            asking = Bytes16(self.remote.organisation), requester.keys.account, Bytes16(about), requester.purpose
+            given = self._parameters_to_send(patient, parameters, share)
+            request = AskRecords(*asking, Millis(query.now_ms), types, given)
+            return await self._search(_Search(query, patient, exchange, request, share, pid is not None))
+
+        shown, sort = None, ",".join(value for name, value in parameters if name == "_sort")
         # Whether the gateway is reported as silent must not depend on whether the patient is known there.
         if pid is not None or not self.remote.identifiers:
-            custodian, asked_ms = Bytes16(self.remote.organisation), Millis(query.now_ms)
-            about = Bytes16(pid or token_bytes(16))
-            request = AskRecords(custodian, requester.keys.account, about, requester.purpose, asked_ms, types, given)
-            shown = await self._search(_Search(query, patient, exchange, request, part, pid is not None))
+            chart = RemoteChart(pid or token_bytes(16), search_identity, part.ranking or Ranking.of(types[0], sort))
+            shown = await chart.search(part)
         if shown is None:
             was_found = self._found.pop(_visit(requester, patient), None)
             # A closed chart that our table links must look like one that it does not link.
@@ -292,9 +306,9 @@ class RemoteGatewayReader:
                 raise RefusalWithWarning(refusal(query, member).fault, _NO_IDENTIFIER)
             raise refusal(query, member)
         locations = {
-            f"{kind or ''}/{name}": Location(patient, name_of(item))
-            for item in shown.items
-            for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item))
+            f"{kind or ''}/{name}": Location(patient, key_for(duplicate_of(one.key), name_of(one.item)))
+            for one in shown.records
+            for kind, name in ((one.item.resource_type, str(one.item.resource.get("id"))), *sources(one.item))
         }
         self.locator.note(query, locations)
         return shown
@@ -346,8 +360,8 @@ class RemoteGatewayReader:
             self._found[_visit(requester, patient)] = found.pid
         return found.pid
 
-    async def _search(self, search: _Search) -> Page | None:
-        """Return a page of results, or None if the reader may see nothing."""
+    async def _search(self, search: _Search) -> IdentityPage | None:
+        """Return a page of one identity's results, or None if the reader may see nothing."""
         part, request = search.part, search.request
         sort = None if part.ranking is None else part.ranking.sort
         is_whole = search.query.caller.scopes.depend_on_content  # The other gateway does not know the reader's limits.
@@ -360,12 +374,14 @@ class RemoteGatewayReader:
             extent = Extent(enough, tuple(bytes.fromhex(key.partition("/")[2]) for key in part.listed), part.latest)
         try:
             message = self._message(search.query, search.exchange, ask, extent)
-            page = await self._by_newest_route(partial(self._fetch, search), message)
+            reply = await self._by_newest_route(partial(self._fetch, search), message)
         except OldRelease:
-            return await self._search_old_release(search)
-        if page is None or is_whole or part.order is not None:
-            return self._select_page(search, page)
-        return await self._first_page(search, page)
+            return None if (old := await self._search_old_release(search)) is None else IdentityPage(old)
+        if reply is None:
+            return None
+        is_listed = not is_whole and part.order is None
+        page = await self._first_page(search, reply) if is_listed else self._select_page(search, reply)
+        return IdentityPage(page.with_warnings([CLOSED_DUPLICATE] * reply.has_closed_duplicate), reply.duplicates)
 
     async def _search_old_release(self, search: _Search) -> Page | None:
         """Fetch all results from a gateway of release 0.2.0, whose own pages could lose or repeat a record."""
@@ -374,7 +390,8 @@ class RemoteGatewayReader:
         names_patient = any(THE_PATIENT in value for _, value in request.parameters)
         if not types or names_patient or (request.parameters and len(types) > 1):
             raise RequestError(NOT_SUPPORTED)
-        shown = self._select_page(search, await self._fetch(search, replace(request, types=types)))
+        reply = await self._fetch(search, replace(request, types=types))
+        shown = None if reply is None else self._select_page(search, reply)
         if shown is None or types == request.types:
             return shown
         missing = ", ".join(one for one in request.types if one not in types)
@@ -429,10 +446,8 @@ class RemoteGatewayReader:
             raise RequestError(NO_REMOTE_GATEWAY)
         return replace_field(page.with_warnings(warnings), is_cut=is_cut)
 
-    def _select_page(self, search: _Search, reply: ListedPage | None) -> Page | None:
+    def _select_page(self, search: _Search, reply: ListedPage) -> Page:
         """Select the page from a reply, which may hold more records than the page does."""
-        if reply is None:
-            return None
         records, warnings = self._granted(search, reply.chart)
         page = gate.select_granted(search.query, search.part.ranked(records), search.part, [_SEARCHED])
         return page.with_warnings(warnings)

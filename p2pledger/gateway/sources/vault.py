@@ -85,7 +85,7 @@ from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.records.lost_labels import dump
 from p2pledger.records.reader import OpenedRecord
 from p2pledger.records.staff_access import SESSION_MS
-from p2pledger.records.wire.custodian_wire import DOUBT_MARK, LOSS_MARK
+from p2pledger.records.wire.custodian_wire import DOUBT_MARK, LOSS_MARK, OPEN_MARK
 from p2pledger.service.http.errors import Fault, RequestError
 
 T = TypeVar("T")
@@ -112,6 +112,8 @@ _SILENT = "does not answer just now"
 _SOMEBODY_ELSE = "has another birth date for this patient, so its records are left out. Have the identifiers checked"
 _UNCOMPARED = "has not confirmed the birth date. Check that its records are this patient's"
 _HAS_DUPLICATE = "has merged this patient with another Patient, whose records are not included"
+_DOUBTS = (_UNCOMPARED, _HAS_DUPLICATE)
+"""What may be wrong with a list that has arrived and is used."""
 _TOO_OLD = "runs a release that cannot take a second signature, so its records are missing. Ask again without one"
 
 
@@ -356,7 +358,11 @@ class VaultReader:
         async def ask(vault: VaultCustodian, pid: bytes) -> list[Listed]:
             records, others = await self.sessions.listed(requester, vault.custodian, pid)
             merged.extend(others)
-            return [Listed(vault.custodian, pid, one) for one in records]
+            found = [Listed(vault.custodian, pid, one) for one in records]
+            for other in others if vault.is_foreign else ():
+                further, _ = await self.sessions.listed(requester, vault.custodian, other)
+                found += (Listed(vault.custodian, other, one) for one in further)
+            return found
 
         listed, _ = await self._ask_vaults(query, requester, patient, ask)
         of_type = (one for one in listed if one.record.resource_type in kinds)
@@ -458,7 +464,8 @@ class VaultReader:
         requester = await self._requester(query)
         readable, chart_grant, warnings = await self._list_or_refuse(query, requester, patient, resource_types)
         if tuple(resource_types) != ("Patient",):
-            readable += await self._of_duplicates(query, requester, patient)
+            if not any(one.duplicate for one in readable):
+                readable += await self._of_duplicates(query, requester, patient)
             warnings += {_PARTLY_OPEN for one in readable if one.is_partial}
         elif all(one.record.resource_type != "Patient" for one in readable):
             if registered := await self._registered(query, requester, patient):
@@ -481,12 +488,16 @@ class VaultReader:
         if not readable and _SOMEBODY_ELSE in missing.values():
             raise RequestError(DOUBTFUL)
         empty = await self._empty_charts(query, requester, patient, missing)
-        listed = [vault for vault in self.vaults if missing.get(vault.name) in (None, _UNCOMPARED)]
+        listed = [
+            vault for vault in self.vaults if vault.name not in missing or missing[vault.name].startswith(_DOUBTS)
+        ]
         losses = self._losses(requester, patient, listed) if query.is_about(patient) else []
+        if not readable and query.is_about(patient) and not any(vault.is_primary for vault in self.vaults):
+            readable = await self._of_duplicates(query, requester, patient)  # Our vault may have only their records.
         if not readable and not empty:
-            # An empty list names merged identities only if the merge is why it is empty.
             is_closed = query.is_about(patient) and any(
-                self.sessions.merged(requester, vault.custodian, pid) for vault, pid in await self._charts(patient)
+                self.sessions.is_closed_by_merge(requester, vault.custodian, pid)
+                for vault, pid in await self._charts(patient)
             )
             error = (refusal_by_merge if is_closed else refusal)(query, await self.directory.member(query.caller))
             if losses:  # No access has been allowed, so there is no page to put the warning on.
@@ -506,7 +517,7 @@ class VaultReader:
         if query.caller.patient is not None and await self._merged(requester, patient):
             warnings.append(MERGED_NOT_COVERED)
         if tuple(resource_types) != ("Patient",) and self.directory.people and query.is_about(patient):
-            warnings += await self._unread_duplicates(requester, patient, listed, readable)
+            warnings += await self._unread_duplicates(requester, patient, listed)
         grant = self._grant(requester, readable[0]) if readable else next(iter(empty.values()))
         return readable, grant, [*warnings, *await self._doubts(requester, readable, empty, resource_types)]
 
@@ -533,7 +544,7 @@ class VaultReader:
         for vault, pid in await self._charts(patient) if len(self.vaults) > 1 else ():
             if vault.name in skipped or any(one.custodian is vault.custodian for one in readable):
                 continue
-            is_by_merge = bool(self.sessions.merged(requester, vault.custodian, pid))
+            is_by_merge = self.sessions.is_closed_by_merge(requester, vault.custodian, pid)
             if vault.is_primary:
                 member = await self.directory.member(query.caller)
                 warnings.append(refusal_as_warning((refusal_by_merge if is_by_merge else refusal)(query, member).fault))
@@ -622,19 +633,13 @@ class VaultReader:
         return found
 
     async def _unread_duplicates(
-        self, requester: Requester, patient: str, listed: Sequence[VaultCustodian], readable: Sequence[Readable]
+        self, requester: Requester, patient: str, listed: Sequence[VaultCustodian]
     ) -> list[str]:
         """Return the warnings for the merged identities that `_merged` leaves out."""
         warnings = list[str]()
-        for vault in listed:
-            if vault.is_foreign:  # A warning about a closed chart would reveal that its custodian knows the patient.
-                pid = next((one.ticket.pid for one in readable if one.custodian is vault.custodian), None)
-            else:
-                pid = await self.directory.pid_at(vault.custodian.organisation, vault.people, patient)
+        for vault in (one for one in listed if not one.is_foreign):
+            pid = await self.directory.pid_at(vault.custodian.organisation, vault.people, patient)
             if pid is None or not (others := self.sessions.merged(requester, vault.custodian, pid)):
-                continue
-            if vault.is_foreign:
-                warnings.append(f"{vault.name} {_HAS_DUPLICATE}.")
                 continue
             unnamed = {*others} - {other for _, _, other in await self._merged(requester, patient)}
             if any([(await listing_of(requester, vault.custodian, one, b"")).parts for one in sorted(unnamed)]):
@@ -681,7 +686,10 @@ class VaultReader:
         """Return the version ids of the records that the reader could request now, without asking the chain."""
         requester, found = await self._requester(query), set[str]()
         for vault, pid in await self._charts(patient):
-            for part in (await listing_of(requester, vault.custodian, pid, b"")).parts or ():
+            listing = await listing_of(requester, vault.custodian, pid, b"")
+            others = listing.merged if vault.is_foreign else ()
+            listings = [listing, *[await listing_of(requester, vault.custodian, one, b"") for one in others]]
+            for part in (part for one in listings for part in one.parts or ()):
                 served = served_part(requester, part)
                 found.update(version_id(record.ref) for record in (() if served is None else served.records))
         return found
@@ -721,13 +729,35 @@ class VaultReader:
             records: Sequence[Readable] = await self.sessions.records(
                 requester, vault.custodian, chart, query.now_ms, partial(self._own_chart, vault, chart[1])
             )
-            if links is None or is_settled or not records or await links.compare_record(query, patient, read_patient):
-                return records, ""
+            if links is not None and not is_settled and records:
+                is_settled = await links.compare_record(query, patient, read_patient)
         except RequestError as failure:
             if failure.fault is not DOUBTFUL:
                 raise
             return [], _SOMEBODY_ELSE
-        return records, _UNCOMPARED
+        further, has_closed = await self._of_foreign_duplicates(query, requester, vault, chart)
+        if not records and not further:  # A warning would reveal that the custodian knows the patient.
+            return [], ""
+        doubts = [_UNCOMPARED] * (not is_settled) + [_HAS_DUPLICATE] * has_closed
+        return [*records, *further], ". It ".join(doubts)
+
+    async def _of_foreign_duplicates(
+        self, query: RecordQuery, requester: Requester, vault: VaultCustodian, chart: tuple[str, bytes]
+    ) -> tuple[list[Readable], bool]:
+        """Return what the reader may read of another member's duplicates, and whether any of them is closed.
+
+        They have no ids of their own with us, so their records are listed as the patient's. Their Patients are left
+        out, because an unidentified arrival has an invented name and birth date.
+        """
+        (patient, pid), found, has_closed = chart, list[Readable](), False
+        for other in self.sessions.merged(requester, vault.custodian, pid) if vault.is_foreign else ():
+            if (listing := await listing_of(requester, vault.custodian, other, b"")).parts:
+                records = await self.sessions.records(requester, vault.custodian, (patient, other), query.now_ms)
+                found += (one for one in records if one.record.resource_type != "Patient")
+                has_closed |= not records
+            else:
+                has_closed |= not listing.stamp.endswith(OPEN_MARK)
+        return found, has_closed
 
     async def _ask_vaults(
         self,

@@ -43,7 +43,7 @@ from p2pledger.records.request_scope import needed
 from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.records.wire.custodian_wire import OPEN_MARK, AllowedRecord, DoubtsReply
+from p2pledger.records.wire.custodian_wire import DOUBT_MARK, LOSS_MARK, OPEN_MARK, AllowedRecord, DoubtsReply
 from p2pledger.records.wire.search_wire import FetchWithKeys
 from p2pledger.service.http.errors import RequestError
 
@@ -191,6 +191,11 @@ class VaultSessions:
         session = self._sessions.get(_key(requester, custodian, pid))
         return () if session is None else session.merged
 
+    def is_closed_by_merge(self, requester: Requester, custodian: CustodianClient, pid: bytes) -> bool:
+        """Return whether a merge is why `records` found nothing. No other closed chart's list names duplicates."""
+        session = self._sessions.get(_key(requester, custodian, pid))
+        return session is not None and bool(session.merged) and not session.stamp.endswith(OPEN_MARK)
+
     def empty_access(self, requester: Requester, custodian: CustodianClient, pid: bytes) -> EmptyAccess | None:
         """Return the reader's access if `records` last found the chart open, but without a record to show."""
         session = self._sessions.get(_key(requester, custodian, pid))
@@ -312,7 +317,9 @@ class VaultSessions:
         opened = (
             one for one in self._of_reader(requester) if one.records or one.empty or one.stamp.endswith(OPEN_MARK)
         )
-        return {one.custodian.organisation: one.stamp for one in opened if one.patient == patient}
+        # Another member's duplicates are listed under the same patient, and a loss in any of them counts.
+        by_loss = sorted(opened, key=lambda one: (one.stamp.startswith(LOSS_MARK), one.stamp.startswith(DOUBT_MARK)))
+        return {one.custodian.organisation: one.stamp for one in by_loss if one.patient == patient}
 
     def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
         """Return the patients whose charts have listed a record for this reader. This only says where to look."""

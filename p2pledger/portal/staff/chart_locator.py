@@ -12,11 +12,12 @@ import msgspec
 import trio
 from msgspec import Meta
 
+from p2pledger.client.patients import patient_status
 from p2pledger.custodian.patients.shared_identities import SharedIdentities
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
 from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
-from p2pledger.portal.staff.chart_lookup import ChartCall, ChartLookup, ChartPlace
+from p2pledger.portal.staff.chart_lookup import ChartCall, ChartLookup, ChartPlace, covers_any
 from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.member_searches import MemberGateway
 from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX
@@ -43,6 +44,8 @@ class LocateForm(Record, frozen=True):
     purpose: Purpose
     reason: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)] | None
     confirmation: str | None
+    is_duplicate: bool = False
+    """Whether `pid` comes from `ChartPlace.duplicates`. If that chart is closed, it is left out without a denial."""
 
 
 class StrangerForm(Record, frozen=True):
@@ -157,9 +160,14 @@ class _Search:
             account=form.account.hex(), purpose=form.purpose, reason=form.reason, confirmation=form.confirmation
         )
         place = await self.charts.locate(self.person, call, patient)
-        if hospital == self._ours:
+        if hospital == self._ours and (covers_any(place.coverage) or not form.is_duplicate):
             return place
         found = found or await self._ask_vault(hospital, patient.did)
+        if form.is_duplicate and found.outcome == "none":
+            return ChartPlace(hospital.hex(), absence="closed")
+        if hospital == self._ours:
+            return place
+        place.duplicates = await self._duplicates_of(patient, found)
         has_vault, has_gateway = hospital in self.charts.requests.vaults, hospital in self.charts.member_gateways
         if found.outcome == "none":  # The request that the vault then gets puts the refusal into the patient's log.
             return place
@@ -170,6 +178,15 @@ class _Search:
             place.coverage = dict(found.coverage)
             place.need = await self._need(patient) if has_vault and has_gateway and form.purpose != "BTG" else None
         return place
+
+    async def _duplicates_of(self, patient: Identity, found: ChartFound) -> list[str]:
+        """Return the duplicates of another hospital's patient. If her own chart is closed, return only open ones."""
+        merges = (await patient_status(self.signer.employer.ledger(), patient.did)).merged
+        return [
+            one.pid.hex()
+            for one in merges
+            if found.outcome != "none" or (await self._ask_vault(patient.organisation, one.pid)).outcome == "found"
+        ]
 
     async def _need(self, patient: Identity) -> object:
         requests = self.charts.requests

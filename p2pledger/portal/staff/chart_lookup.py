@@ -22,6 +22,7 @@ from p2pledger.custodian.patients.name_search import search_words
 from p2pledger.custodian.patients.patient_ids import patient_id
 from p2pledger.custodian.reads.coverage import CoverageQuery
 from p2pledger.custodian.reads.deciding_state import own_row
+from p2pledger.custodian.reads.duplicates import own_duplicates
 from p2pledger.health import state_keys
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity, Organisation
@@ -95,10 +96,11 @@ class ChartPlace(msgspec.Struct, rename="camel"):
 
     hospital: str
     pid: str | None = None
-    absence: Literal["none", "doubtful", "unlinked", "unconnected"] | None = None
+    absence: Literal["none", "doubtful", "unlinked", "unconnected", "closed"] | None = None
     """The reason why the patient's id at this hospital is unknown. `none` and `doubtful` are the hospital's answers, as
     in `ChartFound`. The other two mean that the hospital was not asked: `unlinked` because the patient has no
-    identifier that both hospitals use, and `unconnected` because this server does not have the hospital's address."""
+    identifier that both hospitals use, and `unconnected` because this server does not have the hospital's address.
+    `closed` stands for a duplicate of which the reader may see nothing."""
     is_in_vault: bool = True
     gateway: Literal["own", "member", "unconnected", "silent"] | None = None
     """Set if the hospital's FHIR server may have records. It is `unconnected` if this server cannot ask for them,
@@ -114,6 +116,10 @@ class ChartPlace(msgspec.Struct, rename="camel"):
     patient: dict[str, Any] | None = None
     has_offline_note: bool = False
     """In an emergency: whether our organisation has an emergency summary of this patient."""
+    duplicates: list[str] = msgspec.field(default_factory=list)
+    """The pids that the hospital has merged with this one. The browser locates and reads each of them too."""
+    duplicates_with_notes: list[str] = msgspec.field(default_factory=list)
+    """Those of them for which `has_offline_note` holds, so that their notes open even if they cannot be located."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,6 +181,12 @@ class ChartLookup:
         if patient.organisation != employer.wallet().organisation:
             return place
         place.coverage = await self.query(call, None if confirmation is None else confirmation.signer).of(pid)
+        for other in await own_duplicates(employer.ledger(), employer.tables, pid):
+            # A reader who may see neither chart does not learn of the merge.
+            if covers_any(place.coverage) or covers_any(await self.query(call).of(other)):
+                place.duplicates.append(other.hex())
+                if call.purpose == "BTG" and await self.requests.notes.has(other):
+                    place.duplicates_with_notes.append(other.hex())
         if covers_any(place.coverage):
             place.number, place.patient = await self._number(pid), await self._describe(call, pid)
         try:

@@ -718,7 +718,10 @@ LOSS_MARK = b"has lost"
 DOUBT_MARK = b"may lack"
 """How a stamp begins if the vault cannot tell that yet."""
 OPEN_MARK = b"but open"
-"""How a stamp with either mark ends if the list is empty, although the reader could see some ordinary records."""
+"""How a stamp ends if the list is empty, although the reader could see some ordinary records.
+
+Only a stamp with either mark has it, and that of a chart with a duplicate.
+"""
 
 
 class ChangedReply(Record, frozen=True, tag=201):
@@ -740,7 +743,7 @@ class ChangedReply(Record, frozen=True, tag=201):
     know. The request that logs the refusal must then be one that the chain denies anyway. Otherwise: whether the
     restriction of a former duplicate withholds records, so that the reader should ask for `ListDoubts`."""
     merged: tuple[Bytes16, ...] = ()
-    """If the list is not empty: the identities that the chain has merged with this one."""
+    """The identities that the chain has merged with this one, unless the chart is closed for another reason."""
 
 
 class VersionsReply(Record, frozen=True, tag=38):

@@ -138,7 +138,48 @@ class EmergencyNote(Record, frozen=True, tag=257):
     made_ms: Millis = Millis(0)
 
 
+class ListEmergencyNotes(Record, frozen=True, tag=491):
+    """Find the emergency notes of a patient and of her duplicates. For the own gateways. Reply: EmergencyNotesReply.
+
+    Release 0.4.0 refuses it.
+    """
+
+    pid: Bytes16
+
+
+class EmergencyNotesReply(Record, frozen=True, tag=491):
+    """The identities that have a note, starting with that of the newest note."""
+
+    pids: tuple[Bytes16, ...]
+
+
+class FindMerged(Record, frozen=True, tag=492):
+    """Find which of some patients have a duplicate. For the own gateways. Reply: MergedReply.
+
+    Release 0.4.0 refuses it.
+    """
+
+    system: _Text
+    values: tuple[_Text, ...]
+
+
+class MergedReply(Record, frozen=True, tag=492):
+    """The identifiers of those patients who are merged with another identity."""
+
+    values: tuple[_Text, ...]
+
+
 DiscoveryRequest: TypeAlias = (
-    FindChart | ConfirmChart | GetBirthDate | GetIdentity | GetRegistration | KeepEmergencyNote | ReadEmergencyNote
+    FindChart
+    | ConfirmChart
+    | GetBirthDate
+    | GetIdentity
+    | GetRegistration
+    | KeepEmergencyNote
+    | ReadEmergencyNote
+    | ListEmergencyNotes
+    | FindMerged
 )
-DiscoveryReply: TypeAlias = ChartFound | BirthDate | IdentityReply | RegistrationReply | EmergencyNote
+DiscoveryReply: TypeAlias = (
+    ChartFound | BirthDate | IdentityReply | RegistrationReply | EmergencyNote | EmergencyNotesReply | MergedReply
+)

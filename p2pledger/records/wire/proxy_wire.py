@@ -49,6 +49,21 @@ class ListNotesAsProxy(Record, frozen=True, tag=268):
     pid: Bytes16
 
 
+class ListDuplicatesAsProxy(Record, frozen=True, tag=490):
+    """List the identities that are merged with a patient, as a proxy who may read. Reply: DuplicatesReply.
+
+    Release 0.4.0 refuses it.
+    """
+
+    pid: Bytes16
+
+
+class DuplicatesReply(Record, frozen=True, tag=490):
+    """A patient's other identities. A proxy reads each only under an appointment for that identity."""
+
+    pids: tuple[Bytes16, ...]
+
+
 class ProxyChange(Record, frozen=True):
     """A proxy's registration or its end, which the custodian's desk has asked a second organisation to witness."""
 
@@ -98,6 +113,6 @@ class DeclineProxyChange(Record, frozen=True, tag=271):
     id: Bytes16
 
 
-ProxyRequest: TypeAlias = DraftProxyRead | ListNotesAsProxy
+ProxyRequest: TypeAlias = DraftProxyRead | ListNotesAsProxy | ListDuplicatesAsProxy
 WitnessRequest: TypeAlias = ListProxyChanges | CosignProxyChange | DeclineProxyChange
-ProxyReply: TypeAlias = ProxyReadReply | ProxyChangesReply | ProxySignatureReply
+ProxyReply: TypeAlias = ProxyReadReply | DuplicatesReply | ProxyChangesReply | ProxySignatureReply

@@ -27,6 +27,7 @@ from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, sha256, signed_bytes, verify
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId, Millis
+from p2pledger.primitives.limits import MERGED_PATIENTS_MAX
 
 PATH, CHART_PATH, FIND_PATH = "/$records-for-house", "/$chart-records", "/$find-patient"
 READ_PATH, READ_FILE_PATH = "/$read-chart", "/$read-file"
@@ -194,6 +195,9 @@ class ListedPage(Record, frozen=True):
     chart: ChartPage
     is_cut: bool = False
     """Whether further results follow those in the listing."""
+    duplicates: Annotated[tuple[Bytes16, ...], Meta(max_length=MERGED_PATIENTS_MAX)] = ()
+    """The identities that are merged with this one and open to the reader, who asks for each of them separately."""
+    has_closed_duplicate: bool = False
 
 
 RecordsRequest: TypeAlias = ReadChart | AskChart | AskRecords

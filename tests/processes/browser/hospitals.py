@@ -99,10 +99,10 @@ class Hospitals:
         self.world.acts(patient, lambda ledger: ledger.submit(grant))
         self.world.acts(patient, lambda ledger: Cards(tables_of(self.world.stage, A), lambda: ledger).keep(card.dump()))
 
-    def permit(self, hospital: str, reader: str, *, is_sensitive: bool) -> None:
-        """Have the patient let the staff of `reader` treat her with her records at `hospital`."""
+    def permit(self, hospital: str, reader: str, *, is_sensitive: bool, patient: PersonKeys | None = None) -> None:
+        """Have the patient, or another, let the staff of `reader` treat her with her records at `hospital`."""
         stage, period = self.world.stage, (now_ms() - 60_000, now_ms() + DAY_MS)
-        own, scope = stage.patient[hospital], Scope() if is_sensitive else Scope(labels=())
+        own, scope = patient or stage.patient[hospital], Scope() if is_sensitive else Scope(labels=())
         staff = stage.organisations[reader].organisation
         grant, card = grant_consent(own, staff, (), ("TREAT",), *period, kind="organisation", scope=scope)
 

@@ -8,12 +8,16 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from p2pledger.demo.participants import A, B
+from p2pledger.health.enrolment.merges import PatientMerge
+from p2pledger.wallet.enrolment import enrol_patients
+from p2pledger.wallet.keyring import PersonKeys
 from tests.processes.browser.browsers import PATIENCE_MS
 from tests.processes.browser.conftest import Visit
 from tests.processes.browser.hospital import Hospital, hospital_in
 from tests.processes.browser.test_joining import WEBER, joins, phone, staff
 from tests.processes.browser.test_rights import saves, text_of
 from tests.processes.browser.visitor import Visitor
+from tests.support.ledger.ledger import id16
 
 __all__ = ["phone", "staff"]
 pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]
@@ -63,11 +67,24 @@ def downloads_and_asks_for_a_correction(carer: Visitor) -> set[str]:
     return resource_names(file)
 
 
+def is_told_of_a_duplicate(hospital: Hospital, carer: Visitor, pid: bytes) -> None:
+    keys, arrival = hospital.world.stage.organisations[A], id16("unidentified arrival")
+    desk = PersonKeys(keys.organisation, keys.organisation, keys.account, keys.custodian.box)
+    carer.misses("keeps a second record")
+    merge = enrol_patients(keys.custodian, [arrival]), PatientMerge(pid, arrival)
+    hospital.world.acts(desk, lambda ledger: ledger.submit(*merge))
+    carer.page.reload()
+    carer.unlocks("Open the records")
+    carer.sees("Latex allergy")
+    carer.can_use(f"{A} keeps a second record")
+
+
 def test_an_invited_carer_reads_what_her_role_allows_and_the_patient_sees_it(
     hospital: Hospital, phone: Visit, staff: Visit
 ) -> None:
     patient, carer, clerk = phone(), phone(), staff("desk")
     joins(patient, clerk, hospital.admits("Fidel_Bins"))
+    dad = hospital.world.stage.patient[A].did
     patient.go("People I trust")
     patient.go("Let somebody act for me")
     patient.type("Your name", "Dad <b>")
@@ -111,6 +128,7 @@ def test_an_invited_carer_reads_what_her_role_allows_and_the_patient_sees_it(
     carer.can_use("Sensitive records, if there are any, are left out.")
     acts_for(carer, "Dad <b>")
     downloaded = downloads_and_asks_for_a_correction(carer)
+    is_told_of_a_duplicate(hospital, carer, dad)
     carer.page.get_by_role("link", name="Me", exact=True).click()
     carer.can_use("Nobody has asked for your records.")
     carer.misses("Acting for")

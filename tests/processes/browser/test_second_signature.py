@@ -3,12 +3,15 @@
 from collections.abc import Iterator
 
 import pytest
-from playwright.sync_api import Browser
+from playwright.sync_api import Browser, expect
 
-from p2pledger.demo.participants import A, B
+from p2pledger.demo.participants import A, B, enter
 from p2pledger.demo.staff import CLERK, PRACTITIONER
+from p2pledger.health.enrolment.merges import PatientMerge
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.processes.browser import charts
-from tests.processes.browser.hospitals import Hospitals, two_hospitals
+from tests.processes.browser.hospitals import SECOND_NUMBER, Hospitals, two_hospitals
+from tests.processes.browser.world import run
 from tests.support.health.policy_world import TWO_PHYSICIANS
 
 pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]
@@ -79,3 +82,29 @@ def test_sensitive_records_open_once_a_colleague_confirms(hospitals: Hospitals, 
     colleague.misses("asks for your signature")
     for one in (doctor, colleague):
         one.page.context.close()
+
+
+def test_a_confirmation_for_one_identity_keeps_the_duplicates_records_in_the_chart(hospitals: Hospitals) -> None:
+    stage, keys = hospitals.world.stage, hospitals.world.stage.organisations[B]
+    twin, link = Wallet(b"t" * 32).at(keys.organisation), {"type": "replaces", "other": {"reference": "Patient/twin"}}
+    run(enter, stage, twin, "patient", B)
+    hospitals.import_identifier(B, hospitals.region.lakeside.upstream, "twin", twin)
+    hospitals.upstream.put(charts.person("twin", "9001", "Unknown"))
+    hospitals.upstream.put(charts.allergy("Morphine") | {"patient": {"reference": "Patient/twin"}})
+    hospitals.upstream.put(charts.person("erika", SECOND_NUMBER) | {"link": [link]})
+    hospitals.permit(B, reader=B, is_sensitive=False, patient=twin)
+    desk = PersonKeys(keys.organisation, keys.organisation, keys.account, keys.custodian.box)
+    hospitals.world.acts(desk, lambda ledger: ledger.submit(PatientMerge(stage.patient[B].did, twin.did)))
+    colleague = hospitals.visit(hospitals.consoles[B].replace(PRACTITIONER, CLERK))
+    colleague.sees("Patient's number or name")
+    colleague.go("Second signature")
+
+    doctor = hospitals.doctor(B)
+    doctor.type("Patient's number", stage.patient[B].did.hex())
+    doctor.press("Find the patient")
+    doctor.sees("Morphine")
+    doctor.page.get_by_label("Colleague").select_option(CLERK)
+    doctor.press("Ask to confirm")
+    colleague.press("Confirm")
+    for allergen in ("Abacavir", "Morphine", "Latex"):
+        expect(doctor.page.get_by_role("row").filter(has_text=allergen)).to_have_count(1)

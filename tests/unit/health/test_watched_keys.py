@@ -5,6 +5,8 @@ import pytest
 from p2pledger.health import state_keys, watched_keys
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.health.deployed import keys as deployed_keys
+from p2pledger.health.enrolment.contracts import PatientEnrol
+from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.health.policies.conditions import Condition
 from p2pledger.health.records.erasure import HolderRegister
@@ -72,6 +74,15 @@ def test_only_the_patient_and_members_read_about_her_consents_proxies_and_emerge
     for key in (state_keys.broken_glass(emergency), *(key_of(PID, other) for key_of in details)):
         assert readers(key) == ["patient", "Berg"]
     assert readers(state_keys.broken_glass(other)) == readers(state_keys.access(emergency)) == ["Berg"]
+
+
+def test_a_patient_reads_about_the_emergencies_of_her_unclaimed_duplicate():
+    world, arrival = Enrolled().claimed(), id16("arrival")
+    world.events(BERG, PatientEnrol(((arrival, hash32("box")),)))
+    key = state_keys.broken_glass(world.read(DOCTOR, arrival, purpose="BTG", reason_commit=hash32("reason")).access_id)
+    assert not watched_keys.may_read(account("patient"), key, world.state)
+    world.events(BERG, PatientMerge(PID, arrival))
+    assert watched_keys.may_read(account("patient"), key, world.state)
 
 
 def test_an_auditor_needs_a_valid_credential_and_must_not_be_suspended():

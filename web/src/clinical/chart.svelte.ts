@@ -176,6 +176,19 @@ class Feed {
   }
 }
 
+/** Return the entries of all feeds, except those that a duplicate's source repeats. */
+function withoutRepeats(feeds: readonly Feed[]): Entry[] {
+  const entries = feeds.filter((one) => !one.source.mayRepeat).flatMap((one) => one.entries)
+  const nameOf = ({ source, record }: Entry) => `${source.name}/${record.key}`
+  for (const feed of feeds.filter((one) => one.source.mayRepeat)) {
+    const known = Map.groupBy(entries, nameOf)
+    for (const entry of feed.entries) {
+      if (!known.get(nameOf(entry))?.some((one) => equal(one.record.data, entry.record.data))) entries.push(entry)
+    }
+  }
+  return entries
+}
+
 /** Leave out the records that a gateway has relayed from a hospital which has also sent them itself. */
 function withoutCopies(entries: Entry[]): Entry[] {
   if (!entries.some((one) => one.record.hospital)) return entries
@@ -194,7 +207,7 @@ export class Chart {
   /** Asks those again that are not among the sources. */
   retryOthers?: () => Promise<void>
   /** Newest first. */
-  readonly entries = $derived(withoutCopies(this.feeds.flatMap((one) => one.entries)).flatMap(withContained).sort(newestFirst))
+  readonly entries = $derived(withoutCopies(withoutRepeats(this.feeds)).flatMap(withContained).sort(newestFirst))
   private readonly bySection = $derived(Map.groupBy(this.entries, (one) => one.section))
   readonly hospitals = $derived([...new Set([...this.feeds, ...this.entries].map((one) => one.source.name))])
   private readonly closing = new AbortController()

@@ -46,6 +46,8 @@ export interface Source {
   renew?(wanted: Wanted, mayBreakGlass: boolean): AsyncIterable<Page>
   /** Whether renewing leaves nothing in the patient's log unless there are new records, so that it can be done unasked. */
   readonly isWatched?: boolean
+  /** Whether it may bring records that another source of the same hospital has too. The chart shows those once. */
+  readonly mayRepeat?: boolean
   /** Fetch the Binary resource that a document points to. Null if it is missing or not allowed. */
   binary(id: string): Promise<SourceRecord | null>
 }

@@ -27,7 +27,9 @@
   let marked = $state.raw<Entry[]>([])
   let asked = $state.raw<Entry[]>([])
 
-  const knownGaps = () => [...new Set([...access.knownGaps(), ...closed.map(rightsWords.gaps.closed)])]
+  const duplicateGaps = $derived([...new Set(access.duplicateGaps())])
+  const otherGaps = () => [...new Set([...access.knownGaps(), ...closed.map(rightsWords.gaps.closed)])]
+  const knownGaps = () => [...duplicateGaps, ...otherGaps()]
   /** A gateway can relay another hospital's record. */
   const readingOf = ({ source }: Entry) =>
     (added.find((one) => one.source === source) ?? added.find((one) => one.source.name === source.name))?.reading
@@ -41,7 +43,7 @@
   }
 
   $effect(() => access.readings().forEach((one) => untrack(() => add(one))))
-  $effect(() => void (chart.lacksSources = access.lacksHospitals()))
+  $effect(() => void (chart.lacksSources = access.lacksHospitals() || duplicateGaps.length > 0))
   onDestroy(() => chart.close())
 
   async function deleteMarked() {
@@ -58,8 +60,11 @@
 <Summary
   {chart}
   {only}
-  absent={{ names: chart.lacksSources ? [rightsWords.otherHospitals] : [], reasons: knownGaps() }}
+  absent={{ names: access.lacksHospitals() ? [rightsWords.otherHospitals] : [], reasons: otherGaps() }}
 >
+  {#snippet notes()}
+    {#each duplicateGaps as gap (gap)}<p class="note warning">{gap}</p>{/each}
+  {/snippet}
   {#snippet actions(entry)}
     {@const sender = readingOf(entry)}
     {@const author = proxyIdOf(entry.resource)}

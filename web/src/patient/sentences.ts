@@ -24,6 +24,7 @@ const isChange = (line: Line) => line.person !== null && equal(line.person, line
 
 /** By the name that she gave them, or else by the number in their entry under "Who may look". */
 export function carerName(view: View, id: Bytes | null | undefined): string {
+  if (id && equal(id, view.pid)) return told.you // She is the proxy of a duplicate that she has claimed.
   const name = id && view.carers?.[hex(id)]
   return name ? told.carer(name) : id ? `${words.may.proxy} (${shortId(id)})` : words.may.proxy
 }

@@ -1,6 +1,7 @@
 /** Where a patient's own records come from: a hospital's vault, its FHIR gateway, or a file from its desk. */
 
-import { GatewaySource, readAnswer } from '../clinical/gateway'
+import { withoutMergeWarning } from '../clinical/duplicates'
+import { type Answer, GatewaySource, type Get, readAnswer } from '../clinical/gateway'
 import { SECTIONS, SELECTORS, type Section, sectionOf } from '../clinical/sections'
 import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../clinical/source'
 import { type Bytes, concat, fail, hex } from '../core/bytes'
@@ -105,15 +106,21 @@ export async function postToGateway(ledger: Patient['ledger'], hospital: Bytes, 
 }
 
 /** The gateway encrypts each answer to the patient, so the portal server that relays it cannot read it. */
-export async function askGateway({ ledger, persona }: Patient, wallet: Wallet, target: string): Promise<Bytes> {
+async function askGateway({ ledger, persona }: Patient, wallet: Wallet, target: string): Promise<Bytes> {
   const read = [persona.organisation, target, ledger.nowMs() + SIGNED_FOR_MS, null]
   const body = concat(pack([read, persona.account, await persona.sign(said('p2pl/portal-read/1', ledger.chain, pack(read)))]))
   const sealed = await postToGateway(ledger, persona.organisation, body)
   return boxOpener(boxSecrets(wallet, persona.organisation)[0]!)(sealed) ?? fail('an answer that does not open')
 }
 
+/** Return a function that searches the patient's own chart. `decode` reads the gateway's encoded answers. */
+export function ownGateway(patient: Patient, wallet: Wallet, decode: (encoded: Bytes) => Answer): Get {
+  const get: Get = async (target) => decode(await askGateway(patient, wallet, target))
+  return withoutMergeWarning(get, () => Boolean(patient.view.status?.merged.length))
+}
+
 const gatewaySource = (patient: Patient, wallet: Wallet): Source =>
-  new GatewaySource(patient.house.name, async (target) => readAnswer(await askGateway(patient, wallet, target)), null, () => 'full')
+  new GatewaySource(patient.house.name, ownGateway(patient, wallet, readAnswer), null, () => 'full')
 
 /**
  * Return a hospital's vault and gateway. Each asks the hospital's portal whether it exists only when it first loads, so

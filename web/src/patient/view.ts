@@ -67,7 +67,9 @@ export function fetchView(ledger: Ledger, persona: Persona, seen: number, wanted
     const clerks = history.map((entry) => ({ organisation: persona.organisation, person: entry.clerk ?? null }))
     const members = await ledger.members(session, [persona.organisation, ...lines.map((line) => line.organisation)])
     const reviews: View['reviews'] = {}
-    const emergencies = await ledger.rows(session, 'brokenGlass', lines.filter(isEmergency).map((line) => line.access))
+    const reviewsIn = (some: readonly Line[]) => ledger.rows(session, 'brokenGlass', some.filter(isEmergency).map((line) => line.access))
+    // A node of release 0.4.0 refuses the reviews of a duplicate.
+    const emergencies = (await reviewsIn(lines).catch(unless(Code.role))) ?? (await reviewsIn(records[0]!.lines))
     for (const { accessId, dueMs, review } of emergencies.map(decodeEmergencyAccess)) reviews[hex(accessId)] = { dueMs: capped(dueMs), verdict: review && review.verdict }
     const names = await namesOf(ledger.chain, members, [...lines.filter(isStaff), ...clerks], ledger.serverFor(persona.organisation))
     const lost = { gaps: records.flatMap((one) => one.gaps), lacksReports: records.some((one) => one.lacksReports) }

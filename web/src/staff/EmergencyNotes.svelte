@@ -28,7 +28,7 @@
   }
 </script>
 
-{#each whole.notes as note (note)}
+{#each whole.shownNotes as note (note)}
   {#if note.content.length}
     {@const text = textOf(note.content)}
     <section class="note warning" aria-label="{said.title}, {shown.moment(note.madeMs)}">

@@ -24,8 +24,11 @@
   )
 </script>
 
-{#each hospitals.filter((one) => one.state === 'failed') as { id, name, trouble } (id)}
-  {@render explain(trouble, name)}
+{#each whole.identities.filter((one) => one.state === 'failed') as hospital (hospital)}
+  {@render explain(hospital.trouble, hospital.name)}
+{/each}
+{#each hospitals.filter(({ duplicates }) => duplicates.some((one) => one.state === 'closed')) as { id, name } (id)}
+  <p class="note warning" role="status">{said.closedDuplicate(name)}</p>
 {/each}
 {#if chart.unreached.length && chart.entries.length && !chart.failures.size}
   <p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>

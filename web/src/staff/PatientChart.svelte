@@ -56,7 +56,7 @@
   <HospitalNotes {whole} {explain} />
   {#if waiting.length}
     <div class="note warning" role="status">
-      {#each waiting as sentence (sentence)}<p><strong>{sentence}</strong></p>{/each}
+      {#each new Set(waiting) as sentence (sentence)}<p><strong>{sentence}</strong></p>{/each}
       <p class="actions">
         <button class="quiet danger" onclick={() => chart.refresh('asked')}>{said.breakAgain}</button>
         <span class="small">{said.reviewed}</span>
@@ -71,7 +71,7 @@
   {#if reader.purpose === 'BTG'}<span class="badge danger">{told.fields.emergency}</span>{/if}
   <button class="close quiet" onclick={onclose}>{told.charts.close}</button>
 </div>
-{#each whole.hospitals as hospital (hospital.id)}
+{#each whole.identities as hospital (hospital)}
   {#if hospital.need && hospital.place?.pid}
     <SecondSignature
       need={hospital.need}

@@ -1,7 +1,7 @@
 /** The hospitals whose records are not in a chart although nothing has failed. */
 
 import { shown } from '../words'
-import type { HospitalState, WholeChart } from './whole-chart.svelte'
+import type { Hospital, HospitalState, WholeChart } from './whole-chart.svelte'
 import { told } from './words'
 
 export const absentIn = ({ hospitals, chart }: WholeChart, state: HospitalState): string[] =>
@@ -13,7 +13,8 @@ export function absencesOf(whole: WholeChart): { names: string[]; reasons: strin
   // Our gateway may have brought the records of a hospital that was not asked directly.
   const isRelayed = (id: string) => hospitals.some((one) => one.place?.merged.includes(id))
   const isEmpty = (name: string) => !chart.isLoading && !chart.incomplete.includes(name)
-  const serverOnly = hospitals.filter((one) => one.place?.gateway === 'unconnected' && !isRelayed(one.id))
+  const isUnasked = (one: Hospital) => [one, ...one.duplicates].some(({ place }) => place?.gateway === 'unconnected')
+  const serverOnly = hospitals.filter((one) => isUnasked(one) && !isRelayed(one.id))
   const groups = [
     { sentence: said.unconnected, names: absentIn(whole, 'unconnected') },
     { sentence: said.unlinked, names: absentIn(whole, 'unlinked') },

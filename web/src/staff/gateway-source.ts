@@ -1,19 +1,17 @@
 /** A practitioner's source for the records on one hospital's FHIR server, behind our own gateway or another member's. */
 
+import { withoutMergeWarning } from '../clinical/duplicates'
 import { THE_PATIENT } from '../clinical/federation'
 import { GatewaySource, type Get, staffCoverage } from '../clinical/gateway'
 import { withFewSearches } from '../clinical/gateway-opening'
 import { type Source } from '../clinical/source'
 import { type Reader } from './conversation'
 import { memberGateway } from './member-gateway'
-import { type Member, type Place } from './places'
+import { type Member, type Place, isClosed } from './places'
 import { RelayedRecords } from './relayed-records'
 import { Declined } from './server'
 import { ownGateway } from './sources'
 import { told } from './words'
-
-const isClosed = ({ coverage }: Place) =>
-  Object.keys(coverage).length > 0 && Object.values(coverage).every((one) => one === 'none')
 
 /** Like the vault, report a chart that is closed altogether as one refusal, and not as a refusal for each section. */
 function withOneRefusal(get: Get, place: Place): Get {
@@ -31,7 +29,9 @@ function withOneRefusal(get: Get, place: Place): Get {
 export function gatewaySource(reader: Reader, name: string, place: Place, members: readonly Member[]): Source {
   const isOwn = place.gateway === 'own'
   const relayed = new RelayedRecords(members.filter((one) => place.merged.includes(one.id)))
-  const get = withOneRefusal(isOwn ? relayed.watch(ownGateway(reader)) : memberGateway(reader, place.pid!), place)
+  const asked = isOwn ? relayed.watch(ownGateway(reader)) : memberGateway(reader, place.pid!)
+  const hasDuplicates = () => place.duplicates.length > 0
+  const get = withOneRefusal(withoutMergeWarning(asked, hasDuplicates), place)
   const patient = isOwn ? place.fhirId! : THE_PATIENT
   const whole = new GatewaySource(name, get, patient, staffCoverage(place.coverage))
   // Another member grants no leases, so there too each search is a line in the patient's log.

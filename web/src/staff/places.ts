@@ -13,7 +13,7 @@ export interface Member {
   name: string
 }
 
-export type Absence = 'none' | 'doubtful' | 'unlinked' | 'unconnected'
+export type Absence = 'none' | 'doubtful' | 'unlinked' | 'unconnected' | 'closed'
 
 /** A ChartPlace of p2pledger/portal/staff/chart_lookup.py, which explains the fields. */
 export interface Place {
@@ -29,12 +29,17 @@ export interface Place {
   number: string | null
   patient: object | null
   hasOfflineNote: boolean
+  duplicates: string[]
+  duplicatesWithNotes: string[]
 }
 
+export const isClosed = ({ coverage }: Place): boolean =>
+  Object.keys(coverage).length > 0 && Object.values(coverage).every((one) => one === 'none')
+
 /** Find a patient's chart at a hospital. `pid` is her id there, or else the id by which she was found. */
-export async function locate(reader: Reader, hospital: string, pid: string): Promise<Place> {
+export async function locate(reader: Reader, hospital: string, pid: string, isDuplicate: boolean): Promise<Place> {
   const { persona, purpose, reason, confirmation = null } = reader
-  const form = [persona.account, unhex(hospital), unhex(pid), purpose, reason, confirmation]
+  const form = [persona.account, unhex(hospital), unhex(pid), purpose, reason, confirmation, isDuplicate]
   let place: Place | undefined
   for await (const { fields } of converse(reader, 'locate', form)) place = JSON.parse(text(fields[0])) as Place
   return place ?? fail('no answer about the hospital')

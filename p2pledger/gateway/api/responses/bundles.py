@@ -9,6 +9,7 @@ from starlette.responses import Response
 
 from p2pledger.client.times import instant
 from p2pledger.gateway.api.responses.reply import (
+    FURTHER_NOTE,
     NOTICE_HEADER,
     SENSITIVE_NOTICE,
     UNKNOWN_LABEL_WARNING,
@@ -150,5 +151,7 @@ def _batch_entry(answer: Response) -> bytes:
         fields["outcome"] = {"resourceType": "OperationOutcome", "issue": [issue]}
     if headers.get("warning") == UNKNOWN_LABEL_WARNING:
         fields["outcome"] = with_unknown_label()
+    if FURTHER_NOTE in headers.get("warning", ""):
+        fields["outcome"] = {"resourceType": "OperationOutcome", "issue": issues_of([FURTHER_NOTE])}
     response = b'"response":' + json.dumps(fields).encode()
     return b"{" + (b'"resource":' + body + b"," if body else b"") + response + b"}"

@@ -35,7 +35,8 @@ def message_reply(message: Offer | ChartOffer | PatientFound) -> HttpReply:
 
 def listed_page_reply(urls: BaseUrls, disclosure: Disclosure) -> HttpReply:
     """Return a page of records, with the list of results and the directory records that the page refers to."""
-    return _sealed(disclosure, ListedPage(_chart_page(urls, disclosure), disclosure.is_cut))
+    chart, duplicates = _chart_page(urls, disclosure), disclosure.duplicates
+    return _sealed(disclosure, ListedPage(chart, disclosure.is_cut, duplicates, disclosure.has_closed_duplicate))
 
 
 def chart_page_reply(urls: BaseUrls, disclosure: Disclosure) -> HttpReply:

@@ -1,7 +1,7 @@
 """Define the response type that routes return, and build the responses that contain no records."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from p2pledger.gateway.disclosure.gate import Released
@@ -14,6 +14,10 @@ UNKNOWN_LABEL = (
     "that label, the record counts as restricted, and readers with a permission for normal records do not see it."
 )
 UNKNOWN_LABEL_WARNING = f'199 - "{UNKNOWN_LABEL}"'
+FURTHER_NOTE = (
+    "This answer lacks an emergency note that the patient has left under a merged identity. The staff console shows "
+    "all of her notes."
+)
 NOTICE_HEADER = "Sensitive-Records"
 SENSITIVE_NOTICE = {
     "system": "urn:p2pledger:gateway",
@@ -49,6 +53,12 @@ def with_unknown_label(outcome: Mapping[str, Any] | None = None) -> dict[str, An
     """Return the OperationOutcome of a write, with the warning that its security label is not understood."""
     issues = [*issues_of([UNKNOWN_LABEL], "code-invalid"), *(outcome["issue"] if outcome else ())]
     return {"resourceType": "OperationOutcome", "issue": issues}
+
+
+def with_further_note(reply: HttpReply) -> HttpReply:
+    """Add the warning about a further emergency note. It is a header, because a note is sent as she wrote it."""
+    warnings = filter(None, (reply.headers.get("Warning"), f'199 - "{FURTHER_NOTE}"'))
+    return replace(reply, headers={**reply.headers, "Warning": ", ".join(warnings)})
 
 
 def headers_of(released: Released) -> dict[str, str]:

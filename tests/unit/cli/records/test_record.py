@@ -5,6 +5,10 @@ from importlib.resources import files
 
 import pytest
 
+from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.service.database import custodian_of, open_tables
+from p2pledger.home.home import Home
+from p2pledger.records.chart_index import ChartIndex
 from p2pledger.wallet.patient_cards import PATIENT_CARD
 from tests.support.cda import cda
 from tests.support.client.town import NAMES, Town, run, said
@@ -50,6 +54,22 @@ def test_a_record_opens_to_the_bytes_that_were_committed(town, batch):
     copy = town.file("allergy.json")
     run("record", "open", ref, "--offline", "--to", copy, "--home", town.home())
     assert copy.read_bytes() == proven.stdout_bytes
+
+
+def test_the_index_and_its_reader_are_told_of_a_merged_identitys_records(town, batch, patient):
+    twin, organisation = town.enrol("twin", "patient"), town.as_organisation()
+    with open_tables(home := Home.load(town.home(), {}), custodian_of(home)).transaction() as rows:
+        MergeRows(rows).decide(bytes.fromhex(twin), bytes.fromhex(patient), is_merged=True)
+    assert f"record index {patient}" in run("record", "index", twin, *organisation, expect=2).stderr
+    handover = run("record", "handover", twin, "--to", town.file("copies"), *organisation, expect=2)
+    assert f"record handover {patient}" in handover.stderr
+    assert "merged" not in run("record", "index", patient, *organisation).stderr, "the twin has no records"
+
+    (index := town.file("merged.index")).write_text(ChartIndex(bytes(16), bytes(16), (), (b"t" * 16,)).dump())
+    asked = run(
+        "record", "get", "--index", index, "--class", "allergy", "--purpose", "TREAT", *town.as_person("twin"), expect=2
+    )
+    assert (b"t" * 16).hex() in asked.stderr
 
 
 def test_a_record_that_is_not_there(town, batch):

@@ -14,6 +14,8 @@ from p2pledger.records.wire.custodian_wire import CardsReply, ListCards
 from p2pledger.records.wire.portal_wire import KeepReaderNote, ReaderNote, ReaderNotesReply
 from p2pledger.records.wire.proxy_wire import (
     DraftProxyRead,
+    DuplicatesReply,
+    ListDuplicatesAsProxy,
     ListNotesAsProxy,
     ListProxyChanges,
     ProxyChangesReply,
@@ -62,7 +64,9 @@ async def test_each_request_needs_its_power_and_a_limit_hides_records_and_names(
     async with StagedCustodian(ward, tmp_path).open() as service:
         await ask(KeepReaderNote(PID, HERS), Done, PATIENT)
         assert await is_refused(READ, ProxyReadReply) and await is_refused(READ, ProxyReadReply, STRANGER)
+        assert await is_refused(ListDuplicatesAsProxy(PID), DuplicatesReply)
         appoints("read")
+        assert (await ask(ListDuplicatesAsProxy(PID), DuplicatesReply)).pids == ()
         assert await readable() == (set(ward.chart.refs), "full")
         assert await is_refused(ListNotesAsProxy(PID), ReaderNotesReply)
         assert await is_refused(KeepReaderNote(PID, HERS), Done)

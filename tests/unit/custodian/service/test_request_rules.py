@@ -18,7 +18,7 @@ def test_every_request_has_exactly_one_row():
 def test_only_requests_that_carry_their_own_proof_are_open_to_anybody():
     assert sent_by(Senders.ANYBODY) == {
         *("FetchRecords", "FetchOwn", "FetchOwnPart", "FetchWalletCopy", "DraftProxyRead", "ListNotesAsProxy"),
-        *("AddNote", "RequestCorrection", "ListCorrections"),
+        *("ListDuplicatesAsProxy", "AddNote", "RequestCorrection", "ListCorrections"),
     }
 
 

@@ -5,11 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from p2pledger.gateway.operations.listed_duplicates import NOT_FOLLOWED
 from tests.unit.gateway.enrolling import Hospital, hospital_in, link, person
 from tests.unit.gateway.operations.test_bulk_data import exported, group, manifest_of
 from tests.unit.gateway.operations.test_export import fetch
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.search.test_search import provenance
+from tests.unit.gateway.sources.test_merged_chart import all_pages
 from tests.unit.gateway.sources.test_overlay import HIV
 
 pytestmark = pytest.mark.slow
@@ -93,3 +95,27 @@ async def test_provenance_is_found_by_its_target_across_a_merge(hospital: Hospit
 
     await hospital.directory("object", "Patient/ann", *hospital.form())
     assert ids(await place.get("Provenance?target=Observation/pulse-twin")) == []
+
+
+async def test_a_list_of_several_patients_has_their_duplicates_or_says_that_it_lacks_them(hospital: Hospital) -> None:
+    place = hospital.place
+    hospital.has("ben")
+    assert NOT_FOLLOWED not in (await place.get("Observation?patient._id=ann,ben")).text
+    await hospital.directory("merge", "Patient/ann", "Patient/twin")
+    everything = ["pulse-ann", "pulse-ben", "pulse-twin"]
+    for query in ("patient=ann,ben", "subject=Patient/twin,Patient/ben", "patient=ann,twin,ben"):
+        assert sorted(ids(await place.get(f"Observation?{query}"))) == everything, query
+    first = await place.get("Observation?patient=ann,ben&_count=1")
+    assert "twin" not in str(first.json()["link"]) and sorted(await all_pages(place, first)) == everything
+    for query in ("Observation?patient._id=ann,ben", "Patient?_id=ann,ben&_revinclude=Observation:patient"):
+        assert NOT_FOLLOWED in (await place.get(query)).text, query
+
+
+async def test_a_list_does_not_tell_the_merges_of_a_closed_chart(place: Place) -> None:
+    for name in ("ann", "twin", "ben"):
+        place.patient(name, observation(f"of-{name}"))
+    place.consent("twin")
+    place.consent("ben")
+    place.behind.put(person("ann", link=[link("replaces", "twin")]))
+    assert ids(await place.get("Observation?patient=twin")) == ["of-twin"]
+    assert ids(await place.get("Observation?patient=ann,ben")) == ["of-ben"]

@@ -3,6 +3,7 @@
 import json
 import shutil
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -100,13 +101,36 @@ async def test_a_merged_chart_warns_until_a_feed_names_its_lost_half(tmp_path):
         assert twin not in {one.pid for one in missing_patients(tables)}
 
 
-async def test_another_members_vault_says_that_it_leaves_out_a_duplicate_of_an_open_chart(tmp_path):
+@pytest.mark.parametrize("is_foreign", [False, True], ids=["beside our server", "another member's"])
+async def test_a_chart_whose_records_are_all_its_duplicates_is_not_empty(tmp_path, is_foreign):
+    async def is_same_person(*_):
+        return True
+
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,er")
+        place.claims = {"amr": ["otp"], "auth_time": place.hospital.ward.chain.now_ms // 1000}
+        await add_twin(place)
+        vaults = place.writing.records.vaults
+        vaults[0] = replace(vaults[0], is_foreign=is_foreign, links=SimpleNamespace(ask_source=is_same_person))
+        assert await shown(place, **BTG) == (["height"], [])
+
+
+async def test_another_members_vault_adds_an_open_duplicate_and_warns_of_a_closed_one(tmp_path):
     async with vault_place(tmp_path, 4, sample=False) as place:
         await place.take(finding("weight"))
-        await add_twin(place)
+        arrival = {"resourceType": "Patient", "id": "twin", "birthDate": "1900-01-01"}
+        await place.custodian.take_in(json.dumps(arrival).encode(), [("twin", await add_twin(place))])
         vaults = place.writing.records.vaults
         vaults[0] = replace(vaults[0], is_foreign=True)
         found, (warning,) = await shown(place)
         assert found == ["weight"] and "Berg has merged this patient" in warning
+        place.hospital.staff("dr-weber,physician,,er")
+        place.claims = {"amr": ["otp"], "auth_time": place.hospital.ward.chain.now_ms // 1000}
+        found, warnings = await shown(place, **BTG)
+        assert (sorted(found), warnings) == (["height", "weight"], [])
+        assert (await place.ask("GET", "Observation/height", **BTG)).json()["id"] == "height"
+        assert (await place.ask("GET", "Observation/height")).status_code == 404
+        for path in ("Patient/ann", "Patient/ann/$everything"):
+            assert "1900-01-01" not in (await place.ask("GET", path, **BTG)).text
         assert place.hospital.ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
         assert "merged" not in (await place.ask("GET", "Observation?patient=ann")).text

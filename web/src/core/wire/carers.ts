@@ -115,6 +115,15 @@ export const decodeProxyReadReply = tagged<ProxyReadReply>(267, {
   origins: list(decodeRecordOrigin),
 })
 
+/** `p2pledger.records.wire.proxy_wire.DuplicatesReply` */
+export interface DuplicatesReply {
+  tag: 490
+  pids: Array<Bytes>
+}
+export const decodeDuplicatesReply = tagged<DuplicatesReply>(490, {
+  pids: list(bytes16),
+})
+
 /** `p2pledger.records.wire.wire.RecordsReply` */
 export interface RecordsReply {
   tag: 22

@@ -173,6 +173,11 @@ export const encodeListNotesAsProxy = (fields: {
   pid: Bytes
 }): Value[] => [268, fields.pid]
 
+/** `p2pledger.records.wire.proxy_wire.ListDuplicatesAsProxy` */
+export const encodeListDuplicatesAsProxy = (fields: {
+  pid: Bytes
+}): Value[] => [490, fields.pid]
+
 /** `p2pledger.records.wire.rights_wire.PatientNote` */
 export const encodePatientNote = (fields: {
   pid: Bytes

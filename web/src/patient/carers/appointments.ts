@@ -32,6 +32,8 @@ export interface Appointment {
   powers: readonly Power[]
   toMs: number
   isLimited: boolean
+  /** Is called when a reading sees a sign of a merged duplicate. Resolves to whether the chart accounts for all. */
+  checkDuplicates?: () => Promise<boolean>
 }
 
 export interface Appointments {

@@ -1,7 +1,8 @@
 /** Reading a hospital's FHIR server as a carer, in the way that another member's staff do: each search is an access. */
 
+import { withoutMergeWarning } from '../../clinical/duplicates'
 import { type Exchange, THE_PATIENT, federatedGateway } from '../../clinical/federation'
-import { GatewaySource } from '../../clinical/gateway'
+import { GatewaySource, type Get } from '../../clinical/gateway'
 import { withFewSearches } from '../../clinical/gateway-opening'
 import type { Source } from '../../clinical/source'
 import { type Bytes, concat } from '../../core/bytes'
@@ -28,7 +29,7 @@ async function send({ self: { ledger, persona }, hospital }: Appointment, questi
   return answer
 }
 
-export function carerExchange(appointment: Appointment, inTurn: InTurn): Exchange {
+function carerExchange(appointment: Appointment, inTurn: InTurn): Exchange {
   const { self, hospital, pid, kind } = appointment
   const asking = [hospital.organisation, self.persona.account, pid, kind === 'parent' ? 'FAMRQT' : 'PWATRNY']
   const exchange: Exchange = async ({ types, parameters, count, sort }, names, secret) => {
@@ -49,8 +50,13 @@ export function carerExchange(appointment: Appointment, inTurn: InTurn): Exchang
   return (...asked) => inTurn(() => exchange(...asked))
 }
 
+export function carerGateway(appointment: Appointment, inTurn: InTurn, parseJson?: (json: string) => unknown): Get {
+  const get = federatedGateway(carerExchange(appointment, inTurn), parseJson)
+  return withoutMergeWarning(get, () => appointment.checkDuplicates?.() ?? false)
+}
+
 export function carerGatewaySource(appointment: Appointment, inTurn: InTurn): Source {
-  const get = federatedGateway(carerExchange(appointment, inTurn))
+  const get = carerGateway(appointment, inTurn)
   const coverage = () => (appointment.isLimited ? 'limited' : 'full')
   return withFewSearches(new GatewaySource(appointment.hospital.name, get, THE_PATIENT, coverage), get, THE_PATIENT)
 }

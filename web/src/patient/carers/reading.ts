@@ -30,6 +30,11 @@ const CLASSES = [...new Set(Object.values(SELECTORS).flatMap((one) => one.classe
 /** Runs one request at a time, because the hospitals of one chart can share the carer's key and its nonces. */
 export type InTurn = <T>(work: () => Promise<T>) => Promise<T>
 
+export function takingTurns(): InTurn {
+  let turn: Promise<unknown> = Promise.resolve()
+  return (work) => (turn = turn.then(work, work))
+}
+
 const keyOf = ({ batchId, index }: RecordRef) => recordKey(batchId, index)
 
 /** Sign and send a request that the hospital has drafted, unless it is about somebody else. */
@@ -77,6 +82,8 @@ async function requestWindows(appointment: Appointment, windows: readonly Value[
     askVault(vault, encodeDraftProxyRead({ pid: appointment.pid, windows }), decodeProxyReadReply),
   )
   demand(reply.windows.length === windows.length, 'other windows than were asked for')
+  // A vault never reports full coverage of a chart that has a duplicate.
+  if (reply.windows.every(([, , coverage]) => coverage !== 'full')) await appointment.checkDuplicates?.()
   const accesses: Access[] = []
   for (const draft of reply.accesses) {
     const access = await requestAccess(appointment, draft)

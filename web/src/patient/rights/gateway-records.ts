@@ -25,7 +25,7 @@ interface Resource {
 
 const PAGE = 200
 
-function exactAnswer(encoded: Bytes): Answer {
+export function exactAnswer(encoded: Bytes): Answer {
   const { status, body } = decodePortalAnswer(unpack(encoded))
   return { status, body: body.length ? parseExact(new TextDecoder().decode(body)) : null } as Answer
 }
@@ -74,12 +74,7 @@ function* binariesOf(resource: object, record: SourceRecord): Generator<string> 
   }
 }
 
-/** `ask` returns the gateway's encoded answer to a read or search. Throws Unavailable and ProofError. */
-export function collectFromGateway(ask: (target: string) => Promise<Bytes>, collector: Collector): Promise<void> {
-  return collectWith(async (target) => exactAnswer(await ask(target)), collector)
-}
-
-/** `get` must keep the digits of decimals, as `parseExact` does. */
+/** `get` must keep the digits of decimals, as `parseExact` does. Throws Unavailable and ProofError. */
 export async function collectWith(get: Get, collector: Collector): Promise<void> {
   const { status, body } = await get('Patient')
   if (status === 204) return // The hospital's server has no chart of this patient.

@@ -1,0 +1,130 @@
+"""The newest emergency note of a patient's merged identities opens under either id."""
+
+import inspect
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from p2pledger.cli.access_log import emergency
+from p2pledger.custodian.emergency.store import CAPSULES
+from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.patients.reviews import Review, ReviewRows
+from p2pledger.gateway.api.responses.reply import FURTHER_NOTE
+from p2pledger.health.enrolment.merges import PatientSeparate
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.emergency import seal_summary
+from p2pledger.records.wire.discovery_wire import FindMerged, ListEmergencyNotes
+from p2pledger.records.wire.enrolment_wire import ListWaitingPatients
+from p2pledger.records.wire.links import VaultConnectionPool
+from p2pledger.wallet.consents import grant_consent
+from tests.unit.gateway.enrolling import link, person
+from tests.unit.gateway.operations.test_emergency_summary import shelf, summary
+from tests.unit.gateway.place import Place, place_in
+
+pytestmark = pytest.mark.slow
+BTG = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
+
+
+@pytest.fixture
+async def ward(tmp_path):
+    """Ann is merged with a twin, who has left a note."""
+    async with place_in(tmp_path, rules=4) as place:
+        (place.folder / "staff.csv").write_text(
+            "subject,role,until,emergency\ngateway,clerk,,\ndr-weber,physician,,er\n"
+        )
+        for name in ("ann", "twin"):
+            place.patient(name)
+        leave_note(place, "twin", 2)
+        place.behind.put(person("ann", link=[link("replaces", "twin")]))
+        await place.running.directory.merged("ann")
+        yield place
+
+
+def leave_note(place: Place, name: str, made_ms: int) -> None:
+    keys, patient = place.organisation, place.people[name]
+    where = keys.organisation, place.chain.chain, keys.custodian.box.public
+    place.tables.put(CAPSULES, {patient.did: seal_summary(patient, *where, f"by {name}".encode(), made_ms)})
+
+
+async def opened(place: Place, name: str) -> tuple[str, bool]:
+    answer = await summary(place, name)
+    return answer.text, FURTHER_NOTE in answer.headers.get("warning", "")
+
+
+async def test_the_newest_note_opens_in_its_own_log_and_a_further_one_is_mentioned(ward: Place) -> None:
+    assert await opened(ward, "ann") == ("by twin", False)
+    assert ([line.purpose for line in ward.log("twin")], ward.log("ann")) == (["BTG"], [])
+    leave_note(ward, "ann", 1)
+    assert [await opened(ward, name) for name in ("ann", "twin")] == [("by twin", True)] * 2
+    leave_note(ward, "ann", 3)
+    ward.node.is_stuck = True
+    assert await opened(ward, "twin") == ("by ann", True)
+    assert [one.pid for one in shelf(ward).unanchored()] == [ward.people["ann"].did]
+
+
+async def test_a_batch_and_a_token_for_one_patient_are_told_of_the_note_that_they_lack(ward: Place) -> None:
+    claims = {"amr": ["otp"], "auth_time": ward.chain.now_ms // 1000}
+    narrow = await ward.get("Patient/ann/$summary", **ward.token(scope="patient/*.rs", patient="ann", **claims), **BTG)
+    assert narrow.json()["type"] == "document" and FURTHER_NOTE in narrow.headers["warning"]
+    leave_note(ward, "ann", 1)
+    entries = [{"request": {"method": "GET", "url": "Patient/ann/$summary"}}]
+    batch, headers = {"resourceType": "Bundle", "type": "batch", "entry": entries}, ward.token(**claims) | BTG
+    answer = await ward.http.post(ward.url, json=batch, headers=headers | {"Content-Type": "application/fhir+json"})
+    assert FURTHER_NOTE in answer.text
+
+
+@pytest.mark.parametrize("name", ["ann", "twin"])
+async def test_the_ban_of_either_identity_keeps_the_note_shut(ward: Place, name: str) -> None:
+    patient, now_ms = ward.people[name], ward.chain.now_ms
+    ward.submit(patient, grant_consent(patient, bytes(16), (), ("TREAT",), now_ms - 1000, 2**50, btg="never")[0])
+    answer = await summary(ward)
+    assert (answer.status_code, "warning" in answer.headers) == (403, False)
+
+
+@pytest.mark.parametrize("how", ["by the patient", "link removed", "under review"])
+async def test_the_note_of_somebody_who_is_not_merged_stays_shut(ward: Place, how: str) -> None:
+    ann, twin = ward.people["ann"], ward.people["twin"]
+    if how == "by the patient":
+        ward.submit(twin, PatientSeparate(twin.did, ann.did))
+    elif how == "link removed":
+        ward.behind.put(person("ann"))
+    else:
+        with ward.tables.transaction() as rows:
+            MergeRows(rows).decide(ann.did, twin.did, is_merged=False)
+            ReviewRows(rows).add(Review(ann.did, twin.did, "shared identifier"), inherits=True)
+    assert (await summary(ward)).json()["type"] == "document"
+
+
+async def test_a_vault_service_of_an_earlier_release_still_opens_her_own_note(ward: Place, monkeypatch) -> None:
+    ask, asked = VaultConnectionPool.ask, set[type]()
+
+    async def as_old_release(pool, address, request, *rest):
+        asked.add(type(request))
+        if isinstance(request, ListEmergencyNotes | FindMerged):
+            raise Rejected(Code.E_FORMAT, "unknown request")
+        return await ask(pool, address, request, *rest)
+
+    monkeypatch.setattr(VaultConnectionPool, "ask", as_old_release)
+    assert await opened(ward, "twin") == ("by twin", False)
+    assert (await summary(ward)).json()["type"] == "document"
+    directory = ward.running.directory
+    assert await directory.custodian.with_duplicates(directory.people, ["ben"]) == ["ben"]
+    assert await directory.custodian.waiting_patients([b"p" * 16]) == set()
+    assert ListWaitingPatients in asked, "a refusal of the new requests must not stop those that the service knows"
+
+
+async def test_the_command_opens_the_newest_and_says_how_to_open_the_other(ward: Place, monkeypatch, capsys) -> None:
+    leave_note(ward, "ann", 1)
+    caller = await ward.running.fhir.provider.caller(ward.token()["Authorization"])
+    doctor, ann = (await ward.running.directory.member(caller)).keys, ward.people["ann"].did
+    monkeypatch.setattr(emergency, "_summary_store_in_outages", lambda _: shelf(ward))
+    said = list[str]()
+    given = SimpleNamespace(home=lambda: ward.home, organisation=lambda: ward.organisation, persona=lambda: doctor)
+    given.session = SimpleNamespace(now_ms=lambda: ward.chain.now_ms, say=said.append)
+    for is_exact, text in ((False, "by twin"), (True, "by ann")):
+        capsys.readouterr()
+        await trio.to_thread.run_sync(inspect.unwrap(emergency.open_.callback), given, ann, "unconscious", is_exact)
+        assert capsys.readouterr().out.endswith(text)
+    assert any(f"open {ann.hex()} --exact" in one for one in said)
+    assert sum(f"under the merged identity {ward.people['twin'].did.hex()}" in one for one in said) == 1
