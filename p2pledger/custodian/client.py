@@ -658,10 +658,9 @@ class CustodianClient:
         reply = await self._ask_if_supported(FindMerged(system, tuple(values)), MergedReply)
         return values if reply is None else reply.values
 
-    async def emergency_notes(self, pid: bytes) -> Sequence[bytes] | None:
+    async def emergency_notes(self, pid: bytes) -> EmergencyNotesReply | None:
         """Return which of a patient's identities have a note, newest first, or None if the service is too old."""
-        reply = await self._ask_if_supported(ListEmergencyNotes(Bytes16(pid)), EmergencyNotesReply)
-        return None if reply is None else reply.pids
+        return await self._ask_if_supported(ListEmergencyNotes(Bytes16(pid)), EmergencyNotesReply)
 
     async def prepare_opening(self, subject: str, pid: bytes, reason: str) -> PreparedReply:
         """Return the journal entry that a member of staff must sign to open a patient's emergency summary."""

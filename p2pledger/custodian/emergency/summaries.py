@@ -14,6 +14,7 @@ import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.backup.restore_comparison import is_uncompared, restores_of
 from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.emergency.store import EmergencyStore
 from p2pledger.custodian.reads.duplicates import own_duplicates
@@ -94,7 +95,20 @@ class Summaries:
     async def notes_of(self, pid: bytes) -> EmergencyNotesReply:
         """Return which of a patient's identities have an emergency summary. Raises Unavailable or StoreError."""
         pids = (pid, *await own_duplicates(self.ledger(), self.staff.tables, pid))
-        return EmergencyNotesReply(tuple(map(Bytes16, await trio.to_thread.run_sync(self.store.newest_first, pids))))
+
+        def read() -> EmergencyNotesReply:
+            noted = self.store.newest_first(pids)
+            made = tuple(Millis(self.store.made_ms(one) or 0) for one in noted)
+            restored_ms = self.staff.tables.read_despite_outage(self._restored_ms) if noted else 0
+            return EmergencyNotesReply(tuple(map(Bytes16, noted)), made, Millis(restored_ms))
+
+        return await trio.to_thread.run_sync(read)
+
+    def _restored_ms(self) -> int:
+        """Return when the newest restore ended whose losses have not been accepted, or 0."""
+        if is_uncompared(self.staff.tables):
+            return self.ledger().time.now_ms()
+        return max((one.until_ms for one in restores_of(self.staff.tables) if not one.is_accepted), default=0)
 
     async def keep(self, request: KeepEmergencyNote) -> None:
         """Store the emergency summary that a patient has sent. Raises Rejected(E_FORMAT) or Unavailable."""

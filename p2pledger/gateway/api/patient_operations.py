@@ -9,7 +9,7 @@ from starlette.routing import Route
 from p2pledger.gateway.api.handlers import Authenticate
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.ips import BUNDLE_PROFILE, COMPOSITION_PROFILE, summary_reply
-from p2pledger.gateway.api.responses.reply import HttpReply, with_further_note
+from p2pledger.gateway.api.responses.reply import FURTHER_NOTE, RESTORED_NOTE, HttpReply, with_note_warning
 from p2pledger.gateway.api.responses.resources import document_reply, emergency_summary_reply
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries, FoundSummary
 from p2pledger.gateway.operations.reads import Reads
@@ -43,10 +43,11 @@ class PatientOperations:
         is_emergency = not _asks_for_ips(request) and query.named_purpose == "BTG" and not query.caller.is_patient
         found = await self.emergency.open(query, patient) if is_emergency else FoundSummary()
         if found.released is not None:
-            reply = emergency_summary_reply(found.released)
+            reply = emergency_summary_reply(found.released, found.made_ms)
+            reply = with_note_warning(reply, RESTORED_NOTE) if found.may_be_replaced else reply
         else:
             reply = summary_reply(self.reads.urls, await self.reads.summary(query, patient, self.organisation))
-        return with_further_note(reply) if found.has_further else reply
+        return with_note_warning(reply, FURTHER_NOTE) if found.has_further else reply
 
     async def _pix(self, authenticate: Authenticate, request: Request) -> HttpReply:
         query, given = await authenticate(request, "Patient", "s"), request.query_params

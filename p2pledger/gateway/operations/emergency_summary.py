@@ -21,14 +21,16 @@ from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.disclosure.trail import LogEntry
-from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_SERVICE, NOT_FOUND
+from p2pledger.gateway.errors import DENIED, LOST_PATIENT, NO_LEDGER, NO_SERVICE, NOT_FOUND
 from p2pledger.gateway.people import changed_links
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.access.emergency import sign_opening
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, StoreError, Unavailable
+from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.records.wire.custodian_wire import PID_SYSTEM, PreparedReply
+from p2pledger.records.wire.discovery_wire import EmergencyNotesReply
 from p2pledger.records.wire.judge_wire import ServerPatients
 from p2pledger.service.http.errors import Fault, RequestError
 
@@ -55,6 +57,10 @@ class FoundSummary:
     released: Released | None = None
     has_further: bool = False
     """Whether another of her identities has a summary that the reader could open too."""
+    made_ms: int | None = None
+    """When she wrote the released one. A vault service of release 0.4.0 does not say."""
+    may_be_replaced: bool = False
+    """Whether a restore may have lost a newer one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,20 +80,24 @@ class EmergencySummaries:
         pid = await self.directory.pid_for(patient, requester.purpose) if query.is_about(patient) else None
         if pid is None:
             await self.timing.wait()
-            raise RequestError(NOT_FOUND)
-        if not (noted := await self._with_summaries(query, requester, pid)):
+            is_lost = self.directory.enrolment is None and await self.directory.lacks_patients()
+            raise RequestError(LOST_PATIENT if is_lost else NOT_FOUND)
+        if not (notes := await self._with_summaries(query, requester, pid)).pids:
             return FoundSummary()
         found = await self._follow_links(patient, pid)
-        if found is not None and [*noted] != [pid]:  # A link may just have turned out to be gone.
-            noted = await self._with_summaries(query, requester, pid)
-        plans = await self._plans(requester, pid, noted, found)
-        allowed = [one for one in noted if any(request.should_allow for request in plans[one])]
+        if found is not None and [*notes.pids] != [pid]:  # A link may just have turned out to be gone.
+            notes = await self._with_summaries(query, requester, pid)
+        plans = await self._plans(requester, pid, notes.pids, found)
+        allowed = [one for one in notes.pids if any(request.should_allow for request in plans[one])]
         # A merge must not widen a token that names one patient.
         chosen = next((one for one in allowed if one == pid or query.caller.patient is None), pid)
         released = await self._open(query, requester, chosen, plans[chosen]) if chosen in plans else None
-        return FoundSummary(released, any(one != chosen for one in allowed))
+        made_ms = next((made for one, made in zip(notes.pids, notes.made_ms, strict=False) if one == chosen), None)
+        may_be_replaced = made_ms is not None and made_ms < notes.restored_ms
+        made_ms = made_ms and min(made_ms, Millis(query.now_ms))  # Her own device has dated it, perhaps in the future.
+        return FoundSummary(released, any(one != chosen for one in allowed), made_ms, may_be_replaced)
 
-    async def _with_summaries(self, query: RecordQuery, requester: Requester, pid: bytes) -> Sequence[bytes]:
+    async def _with_summaries(self, query: RecordQuery, requester: Requester, pid: bytes) -> EmergencyNotesReply:
         """Return those of a patient's identities that have a summary, newest first."""
         if (noted := await self.directory.custodian.emergency_notes(pid)) is not None:
             return noted
@@ -96,8 +106,8 @@ class EmergencySummaries:
         except RequestError as failure:
             if failure.fault is not NOT_FOUND:
                 raise
-            return ()
-        return (pid,)
+            return EmergencyNotesReply(())
+        return EmergencyNotesReply((Bytes16(pid),))
 
     async def _open(
         self, query: RecordQuery, requester: Requester, pid: bytes, requests: Sequence[Request]

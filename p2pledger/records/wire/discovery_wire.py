@@ -151,6 +151,10 @@ class EmergencyNotesReply(Record, frozen=True, tag=491):
     """The identities that have a note, starting with that of the newest note."""
 
     pids: tuple[Bytes16, ...]
+    made_ms: tuple[Millis, ...] = ()
+    """When each of these notes was written."""
+    restored_ms: Millis = Millis(0)
+    """A note from before this time may have been replaced by one that a restore has lost. 0 once that is accepted."""
 
 
 class FindMerged(Record, frozen=True, tag=492):

@@ -18,6 +18,10 @@ FURTHER_NOTE = (
     "This answer lacks an emergency note that the patient has left under a merged identity. The staff console shows "
     "all of her notes."
 )
+RESTORED_NOTE = (
+    "This emergency note was restored from a backup, so the patient may have written a newer one that is lost. Ask "
+    "her if you can."
+)
 NOTICE_HEADER = "Sensitive-Records"
 SENSITIVE_NOTICE = {
     "system": "urn:p2pledger:gateway",
@@ -55,9 +59,9 @@ def with_unknown_label(outcome: Mapping[str, Any] | None = None) -> dict[str, An
     return {"resourceType": "OperationOutcome", "issue": issues}
 
 
-def with_further_note(reply: HttpReply) -> HttpReply:
-    """Add the warning about a further emergency note. It is a header, because a note is sent as she wrote it."""
-    warnings = filter(None, (reply.headers.get("Warning"), f'199 - "{FURTHER_NOTE}"'))
+def with_note_warning(reply: HttpReply, text: str) -> HttpReply:
+    """Add a warning about the patient's emergency notes. It is a header, because a note is sent as she wrote it."""
+    warnings = filter(None, (reply.headers.get("Warning"), f'199 - "{text}"'))
     return replace(reply, headers={**reply.headers, "Warning": ", ".join(warnings)})
 
 

@@ -3,6 +3,7 @@
 import json
 import re
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from email.utils import format_datetime, parsedate_to_datetime
 
@@ -47,13 +48,17 @@ def document_reply(released: Released, media_type: str = FHIR_JSON) -> HttpReply
     return HttpReply(released.document, headers_of(released), media_type)
 
 
-def emergency_summary_reply(released: Released) -> HttpReply:
+def emergency_summary_reply(released: Released, made_ms: int | None = None) -> HttpReply:
     """Return an emergency summary as the patient wrote it: usually a FHIR document, and otherwise text."""
     try:
         is_fhir = "resourceType" in json.loads(released.document)
     except (ValueError, TypeError, RecursionError):
         is_fhir = False
-    return document_reply(released, FHIR_JSON if is_fhir else "text/plain; charset=utf-8")
+    reply = document_reply(released, FHIR_JSON if is_fhir else "text/plain; charset=utf-8")
+    if made_ms is None:
+        return reply
+    made = datetime.fromtimestamp(made_ms / 1000, UTC)
+    return replace(reply, headers={**reply.headers, "Last-Modified": format_datetime(made, usegmt=True)})
 
 
 def conditional_reply(request: Request, released: Released, body: bytes) -> HttpReply:

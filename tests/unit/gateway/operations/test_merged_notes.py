@@ -7,10 +7,13 @@ import pytest
 import trio
 
 from p2pledger.cli.access_log import emergency
+from p2pledger.custodian.backup.restore_comparison import Restore
+from p2pledger.custodian.backup.restore_losses import accept_losses
 from p2pledger.custodian.emergency.store import CAPSULES
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.reviews import Review, ReviewRows
-from p2pledger.gateway.api.responses.reply import FURTHER_NOTE
+from p2pledger.custodian.reads.lost_records import RESTORES
+from p2pledger.gateway.api.responses.reply import FURTHER_NOTE, RESTORED_NOTE
 from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.emergency import seal_summary
@@ -61,6 +64,22 @@ async def test_the_newest_note_opens_in_its_own_log_and_a_further_one_is_mention
     ward.node.is_stuck = True
     assert await opened(ward, "twin") == ("by ann", True)
     assert [one.pid for one in shelf(ward).unanchored()] == [ward.people["ann"].did]
+
+
+async def test_a_note_has_its_date_and_warns_while_a_restore_may_have_lost_a_newer_one(ward: Place) -> None:
+    async def described() -> tuple[str, bool]:
+        headers = (await summary(ward, "ann")).headers
+        return headers["last-modified"], RESTORED_NOTE in headers.get("warning", "")
+
+    first, second, restore = "Thu, 01 Jan 1970 00:00:00 GMT", "Thu, 01 Jan 1970 00:00:09 GMT", Restore(1, 3, 2, 5_000)
+    assert await described() == (first, False)
+    ward.tables.put(RESTORES, restore.row())
+    assert await described() == (first, True)
+    leave_note(ward, "twin", 9_000)
+    assert await described() == (second, False)
+    leave_note(ward, "twin", 2)
+    accept_losses(ward.home, ward.tables)
+    assert await described() == (first, False)
 
 
 async def test_a_batch_and_a_token_for_one_patient_are_told_of_the_note_that_they_lack(ward: Place) -> None:

@@ -44,13 +44,14 @@ async def test_the_glass_opens_a_lost_patients_chart_or_says_that_it_cannot_be_f
         place.hospital.staff("dr-weber,physician,,er")
         place.claims = {"amr": ["otp"], "auth_time": chain.now_ms // 1000}
         paths = ["Observation?patient=new", "Observation?patient.identifier=urn:mrn|7", "Patient/new/$everything"]
-        paths += ["Patient/new", "Patient?identifier=urn:mrn|7"]
+        paths += ["Patient/new/$summary", "Patient/new", "Patient?identifier=urn:mrn|7"]
 
         async def answers(**headers):
             return [await place.ask("GET", path, **headers) for path in paths]
 
         strangers = [one.status_code for one in await answers(**BTG)]
-        assert max(strangers) == 404
+        ordinary = [one.status_code for one in await answers()]
+        assert {*strangers, *ordinary} == {403, 404}
         with tables.transaction() as rows:
             Naming.load(rows).with_service(Service("gateway", SignIn("", ""), "", vault_system=SYSTEM)).store(rows)
         shutil.copy(tmp_path / "office.db", copy := tmp_path / "copy.db")
@@ -66,7 +67,7 @@ async def test_the_glass_opens_a_lost_patients_chart_or_says_that_it_cannot_be_f
         assert "height" in (await place.ask("GET", "Observation?patient=twin", **BTG)).text
         for path, answer in zip(paths, await answers(**BTG), strict=True):
             assert answer.status_code == 503 and "not be found yet" in answer.text, (path, answer.text)
-        assert [one.status_code for one in await answers()] == strangers
+        assert [one.status_code for one in await answers()] == ordinary
         with tables.transaction() as rows:
             HoldRows(rows).dismiss([pid for pid, _ in rows.all(MISSING)], "clerk")
         assert [one.status_code for one in await answers(**BTG)] == strangers
