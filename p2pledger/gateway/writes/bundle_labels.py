@@ -8,7 +8,8 @@ import msgspec
 from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE
 from p2pledger.health.fhir.code_tables import CodeTable, tag_labels
 from p2pledger.health.fhir.directory_types import DIRECTORY
-from p2pledger.health.fhir.kept_protection import keep_values, listed
+from p2pledger.health.fhir.kept_protection import keep_values
+from p2pledger.health.fhir.resources import listed
 from p2pledger.health.fhir.sensitivity import marks
 from p2pledger.service.http.errors import Fault, RequestError
 
