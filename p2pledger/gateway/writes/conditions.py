@@ -178,10 +178,10 @@ class Conditions:
         """Return the requests with the one visible match of each conditional reference in its place."""
         return [with_targets(one, self._targets) for one in await self._with_references(requests, lambda _: True)]
 
-    async def search(self, kind: str, parameters: Parameters, patient: str | None) -> Page:
-        """Return the first two matches, from one chart if the parameters or `patient` name one, and log the search."""
+    async def search(self, kind: str, parameters: Parameters, patient: str | None, count: int = 2) -> Page:
+        """Return the first matches, from one chart if the parameters or `patient` name one, and log the search."""
         query = self._searching(kind)
-        (named, filters), part = await self._chart_and_filters(kind, parameters, patient), Slice(0, 2)
+        (named, filters), part = await self._chart_and_filters(kind, parameters, patient), Slice(0, count)
         if self.interface.types[kind].source == "directory":
             page = await self.records.search_directory(query, kind, filters, part)
         elif named is not None:
@@ -351,8 +351,9 @@ class Conditions:
         if patient in self._new_patients:
             return None
         page = await self.search(*condition, patient)
-        found = [one for one in page.items if has_numbers(one, condition[1])]
-        if len(page.records) > 1 and len(found) != 1:
+        if page.total > len(page.records) and not all(has_numbers(one, condition[1]) for one in page.items):
+            page = await self.search(*condition, patient, page.total)  # A former identifier has taken a match's place.
+        if len(found := [one for one in page.items if has_numbers(one, condition[1])]) > 1:
             raise RequestError(AMBIGUOUS)
         if failures_among(page.warnings):  # The match, or a second one, may be among the missing records.
             raise RequestError(LOST_DUPLICATE if MERGED_UNNAMED in page.warnings else NO_UPSTREAM)

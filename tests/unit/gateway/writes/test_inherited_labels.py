@@ -10,6 +10,7 @@ import pytest
 
 from p2pledger.client.times import instant
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
+from p2pledger.health.fhir.kept_marks import as_former
 from p2pledger.wallet.consents import Scope
 from tests.support.health.world import PID
 from tests.unit.gateway.disclosure.test_upstream_consents import to
@@ -247,6 +248,18 @@ async def test_a_correction_does_not_move_a_record_past_a_transfer(place: Place)
         place.behind.put(new | {"meta": new["meta"] | {"lastUpdated": after}})
     assert shown(await place.get(HEIRS_TYPES)) == {"later"}
     assert "security" not in stored(place, "ServiceRequest/signed")["meta"]
+
+
+@pytest.mark.parametrize(("former", "current", "status"), [(1, 2, 412), (2, 1, 200), (2, 0, 201)])
+async def test_a_condition_counts_all_matches_but_those_by_a_former_number(
+    place: Place, former: int, current: int, status: int
+) -> None:
+    numbers = [as_former(number("c"))] * former + [number("c")] * current
+    place.patient("ann")
+    place.consent("ann")
+    fill(place, *(record(f"ServiceRequest/{at}", identifier=[one]) for at, one in enumerate(numbers)))
+    sent = {name: one for name, one in record("ServiceRequest/x", identifier=[number("c")]).items() if name != "id"}
+    assert (await send(place, "PUT", "ServiceRequest?identifier=urn:visit|c", sent)).status_code == status
 
 
 async def test_a_former_number_is_neither_shown_nor_in_the_way_of_another_record(ward: Place) -> None:
