@@ -23,8 +23,10 @@ FORMER_LINK = "urn:p2pledger:former-link"
 """The extension that marks a former identifier, or keeps a reference whose element has no room for it."""
 FORMER_CARE = "urn:p2pledger:former-care"
 _ENDED = ("finished", "cancelled", "entered-in-error")
-_MADE = ("authoredOn", "created", "recordedDate")
+_MADE = ("authoredOn", "created", "recordedDate", "dateAsserted")
 """The elements that say when a record was made. An order's clinical date can be much later."""
+_HISTORY = ("AllergyIntolerance", "Condition", "MedicationStatement")
+"""The types whose clinical date is an onset, which can be years before any ward records it."""
 _ZONES_MS = 14 * 3_600_000
 """How far from UTC a date without a time can be."""
 
@@ -43,8 +45,9 @@ class Transfer:
         if resource["resourceType"] in VISITS:
             end = next(iter(listed(resource.get("period"), "end")), None)
             return resource.get("status") in _ENDED and not transfers_of(resource) and self._side(end) <= 0
-        dated = min(map(self._side, _dates(resource)), default=0)
         is_new = stored > 0 and listed(meta, "versionId") == ["1"]
+        dates = _made_on(resource) if is_new and resource["resourceType"] in _HISTORY else _dates(resource)
+        dated = min(map(self._side, dates), default=0)
         return stored < 0 or dated < 0 or not (dated > 0 or is_new)
 
     def _side(self, date: object) -> int:
@@ -63,9 +66,18 @@ def may_seem_later(stored: Resource, new: Resource) -> bool:
     return after > min(before, _first_ms(listed(stored.get("meta"), "lastUpdated"), inf))
 
 
+def _made_on(resource: Resource) -> list[object]:
+    return [one for name in _MADE for one in listed(resource, name) if one]
+
+
 def _dates(resource: Resource) -> list[object]:
-    """Return a record's clinical date, and the dates on which it says that it was made."""
-    found = [one for name in _MADE for one in listed(resource, name)]
+    """Return the dates on which a record says that it was made, and its clinical date unless they outrank an onset.
+
+    A Condition's onset always counts, because the label that it gets when it `may_seem_later` hides its whole visit.
+    """
+    found, kind = _made_on(resource), resource["resourceType"]
+    if found and kind in _HISTORY and kind != "Condition":
+        return found
     with suppress(Rejected):
         found.append(clinical_date(resource))
     return [*filter(None, found)]

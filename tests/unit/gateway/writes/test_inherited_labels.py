@@ -250,6 +250,39 @@ async def test_a_correction_does_not_move_a_record_past_a_transfer(place: Place)
     assert "security" not in stored(place, "ServiceRequest/signed")["meta"]
 
 
+async def test_the_history_that_her_new_ward_takes_is_shown_whatever_its_onset(place: Place) -> None:
+    before, after = (instant(place.chain.now_ms + hours * HOUR_MS) for hours in (-2, 2))
+    feed, stay = program(place), to("Encounter/stay")
+    onset, taking = {"encounter": stay, "onsetDateTime": "1990"}, {"context": stay, "effectiveDateTime": "2020"}
+    earlier = record("AllergyIntolerance/earlier", **onset), record("Condition/earlier", **onset)
+    place.patient("ann")
+    place.consent("ann")
+    fill(place, record("Encounter/stay", **PSYCHIATRY, **STAY))
+    fill(place, *(one | {"meta": {"lastUpdated": before}} for one in earlier))
+    moved = record("Encounter/stay", serviceType={"text": "Surgery"}, **STAY)
+    assert (await send(place, "PUT", "Encounter/stay", moved, **feed)).is_success
+    paths = [f"{one['resourceType']}/earlier" for one in earlier]
+    for path, one in zip(paths, earlier, strict=True):
+        assert (await send(place, "PUT", path, one | {"recordedDate": after}, **feed)).is_success
+    for one in (
+        *(stored(place, path) for path in paths),
+        record("Condition/late", **onset, recordedDate=before),
+        record("Condition/diabetes", **onset),
+        record("AllergyIntolerance/nuts", **onset),
+        record("AllergyIntolerance/amended", **onset, recordedDate=after, meta={"versionId": "2"}),
+        record("MedicationStatement/warfarin", **taking, dateAsserted=after),
+    ):
+        place.behind.put(one | {"meta": {"versionId": "1", **one.get("meta", {}), "lastUpdated": after}})
+    assert shown(await place.get("Patient/ann/$everything")) == {
+        "ann",
+        "stay",
+        "diabetes",
+        "nuts",
+        "amended",
+        "warfarin",
+    }
+
+
 @pytest.mark.parametrize(("former", "current", "status"), [(1, 2, 412), (2, 1, 200), (2, 0, 201)])
 async def test_a_condition_counts_all_matches_but_those_by_a_former_number(
     place: Place, former: int, current: int, status: int
