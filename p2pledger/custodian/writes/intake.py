@@ -59,6 +59,7 @@ from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.records.version_history import Lineage
 from p2pledger.records.wire.custodian_wire import (
+    LOST_SINCE,
     CorrectRecord,
     PatchRecord,
     ReviseRecord,
@@ -385,9 +386,7 @@ class RecordIntake:
         lost = [batch_id for batch_id in fresh if batch_id not in uncommitted and not await self._is_on_chain(batch_id)]
         if lost:
             await self._drop(fresh)
-            raise Rejected(
-                Code.E_DUP, "these records are on the chain but not in the vault: run 'vault repair --restore'"
-            )
+            raise Rejected(Code.E_DUP, LOST_SINCE)
         if not uncommitted:
             return
         operations, objects = await trio.to_thread.run_sync(self._operations, uncommitted)

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeVar
+from uuid import NAMESPACE_URL, uuid5
 
 import msgspec
 import structlog
@@ -81,6 +82,7 @@ from p2pledger.records.wire.custodian_wire import (
     CHANGED_SINCE,
     ERASED_SINCE,
     IN_MERGED_CHART,
+    LOST_SINCE,
     NUMBER_OF_ANOTHER,
     RETRACTED_SINCE,
     SUBMITTED_BEFORE,
@@ -119,7 +121,13 @@ _ERASED = Fault(
     "again in spite of the erasure, give it another identifier.",
 )
 _RETRACTED = replace(_CHANGED, text="These records have been filed and retracted too often. Give them new identifiers.")
+_LOST = replace(
+    VAULT_FAULT,
+    text="This request was stored before, but the vault has lost its records. It is confirmed once the operator has "
+    "run 'p2pledger vault repair --restore'. If they are lost for good, send them with another identifier.",
+)
 _REFUSALS = {
+    LOST_SINCE: _LOST,
     CHANGED_SINCE: _CHANGED,
     ERASED_SINCE: _ERASED,
     RETRACTED_SINCE: _RETRACTED,
@@ -390,7 +398,7 @@ class VaultWriter:
         self, query: RecordQuery, entries: Sequence[_Entry], data: bytes, files: Files
     ) -> list[dict[str, str]]:
         """Ingest the entries whose conditions match no record, and return each entry's status and location."""
-        requests = [one.as_create() for one in entries]
+        requests = _with_usable_urns([one.as_create() for one in entries])
         if any(one.condition is not None for one in requests):
             _require_creatable(query, requests)
         async with self._conditions(query, requests) as conditions:
@@ -582,6 +590,16 @@ def _client_error(error: Rejected) -> RequestError:
     if error.code in (Code.E_FHIR_INVALID, Code.E_FORMAT, Code.E_TOO_LARGE):
         return RequestError(_TOO_LARGE if error.code is Code.E_TOO_LARGE else _REFUSED)
     return RequestError(VAULT_FAULT, f"the vault service refused a write with {error.code.name}")
+
+
+def _with_usable_urns(requests: Sequence[WriteRequest]) -> list[WriteRequest]:
+    """Rename the entries whose URN `_with_new_ids` would not replace, like `urn:oid:…`, and the references to them.
+
+    Such a reference would lead nowhere once it is stored, so its record would not inherit the entry's labels.
+    """
+    urns = (one.full_url for one in requests if one.full_url.startswith("urn:"))
+    new = {one: uuid5(NAMESPACE_URL, one).urn for one in urns if not _TEMPORARY.fullmatch(f'"{one}"'.encode())}
+    return [replace(with_targets(one, new), full_url=new.get(one.full_url, one.full_url)) for one in requests]
 
 
 def _with_new_ids(entries: Sequence[_Entry], names: Sequence[tuple[str, str]]) -> bytes:

@@ -9,6 +9,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+import trio
+
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import VAULT_FAULT
 from p2pledger.gateway.people.member_directory import MemberDirectory
@@ -26,10 +28,12 @@ from p2pledger.gateway.writes.stored import WriteRequest, parse_resource
 from p2pledger.health.fhir.identity import is_globally_unique
 from p2pledger.health.fhir.spans import Resource
 from p2pledger.health.fhir.subjects import subjects_of
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.records.wire.custodian_wire import LOST_CANDIDATE
 from p2pledger.service.http.errors import RequestError
 
 _HAS_CONDITION = re.compile(rb"[A-Za-z]\?identifier=")
+_WHOLE_IDENTIFIER = re.compile(r"[^|,\\]*\|[^|,\\]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,13 +44,20 @@ class _Search:
     kind: str
     numbers: tuple[str, ...]
 
+    @property
+    def passes_labels(self) -> bool:
+        """Whether a record inherits labels through this reference even if it is not resolved."""
+        return any(_WHOLE_IDENTIFIER.fullmatch(one) for one in self.numbers)
+
     def compiled(self) -> LocalSearch:
         """Return the search. Raises RequestError for a type that has no identifiers."""
         return LocalSearch.of(self.kind, [("identifier", one) for one in self.numbers])
 
-    def matches(self, resource: Resource) -> bool:
-        is_candidate = resource.get("resourceType") == self.kind and self.patient in subjects_of(resource).names
-        return is_candidate and bool(self.compiled().results([resource], lambda one: one))
+    def places_in(self, resources: Sequence[Resource]) -> list[int]:
+        """Return the positions of the records that match."""
+        of_kind = [at for at, one in enumerate(resources) if one.get("resourceType") == self.kind]
+        numbered = self.compiled().results(of_kind, resources.__getitem__)
+        return [at for at in numbered if self.patient in subjects_of(resources[at]).names]
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +82,9 @@ class VaultReferences:
             raise RequestError(TOO_MANY)
         targets = dict[_Search, str | None]()
         for search in distinct:
-            beside = [at for at, one in enumerate(resources) if sent[at].identifier is None and search.matches(one)]
+            beside = [
+                at for at in await trio.to_thread.run_sync(search.places_in, resources) if sent[at].identifier is None
+            ]
             if len(beside) == 1:
                 if not requests[at := beside[0]].full_url.startswith("urn:uuid:"):
                     requests[at] = replace(requests[at], full_url=f"urn:uuid:entry-{at}")
@@ -96,20 +109,26 @@ class VaultReferences:
             with suppress(RequestError):  # A vault cannot evaluate this condition.
                 kind, parameters = condition_of(WriteRequest("PUT", found[1], condition=found[2]), self.bases)
                 search = _Search(min(patients), kind, tuple(value for _, value in parameters))
-                search.compiled()
                 # A ward's visit may share its number with the stay that it is part of, and must not point to itself.
-                if all(name == "identifier" for name, _ in parameters) and not search.matches(resource):
+                if all(name == "identifier" for name, _ in parameters) and not search.places_in([resource]):
                     yield address, search
 
     async def _only_stored(self, search: _Search) -> str | None:
-        """Return the `Type/id` of the one match. Among several, those that were entered in error do not count."""
+        """Return the `Type/id` of the one match.
+
+        A retracted record may yet be filed again, so it counts only if the reference would otherwise pass no labels.
+        """
         custodian = self.directory.custodian
         if not self.query.is_about(search.patient) or (pid := await self.directory.pid(search.patient)) is None:
             return None  # The write is refused later.
         try:
-            found = await custodian.find_numbered(pid, search.kind, search.numbers)
-            if len(found) > 1:
-                found = await custodian.find_unretracted(pid, search.kind, search.numbers)
+            found = await custodian.find_unretracted(pid, search.kind, search.numbers)
+            if not found and not search.passes_labels:
+                found = await custodian.find_numbered(pid, search.kind, search.numbers)
+        except Unavailable as error:
+            if LOST_CANDIDATE in str(error) and search.passes_labels:
+                return None  # One lost visit must not stop all of the patient's results.
+            raise
         except Rejected as error:
             if error.code is Code.E_FORMAT:  # The vault service is too old to search.
                 return None

@@ -43,4 +43,5 @@ async def test_writes_wait_for_a_lost_record_to_be_repaired(place):
     assert [(await place.ask(*write, **FEED)).status_code for write in WRITES[1:]] == [503, 503]
     name = (await place.ask(*WRITES[0], **FEED)).json()["id"]
     vault.store.delete(next(one.batch_id for one, x in last_versions(vault.chart(PID)) if x.fhir_id == name))
-    assert (await place.ask(*WRITES[0], **FEED)).status_code == 503
+    answer = await place.ask(*WRITES[0], **FEED)
+    assert (answer.status_code, "vault repair --restore" in answer.text) == (503, True)

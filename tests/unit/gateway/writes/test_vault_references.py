@@ -3,7 +3,10 @@
 import pytest
 
 from p2pledger.gateway.operations.joins import UNRESOLVED_SKIPPED
+from p2pledger.records.version_history import last_versions
+from tests.support.health.world import PID
 from tests.unit.gateway.place import ids
+from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.gateway.writes.test_everyday_writes import numbered, responses, to
 from tests.unit.gateway.writes.test_overlay_write import ANN, bundle
@@ -12,6 +15,8 @@ pytestmark = pytest.mark.slow
 FEED = {"who": "feed", "scope": "system/*.cu"}
 VISIT = numbered("Encounter", "V", **ANN)
 IN_VISIT = {"encounter": to("Encounter?identifier=V")}
+WITH_SYSTEM = VISIT | {"identifier": [{"system": "urn:visits", "value": "V"}]}
+BY_SYSTEM = {"encounter": to("Encounter?identifier=urn:visits|V")}
 CHAIN = "Observation?patient=ann&encounter.identifier=V"
 
 
@@ -47,3 +52,41 @@ async def test_a_result_that_comes_before_its_visit_is_stored_once_and_said_to_b
     ward = await place.ask("POST", "Encounter", VISIT | {"partOf": IN_VISIT["encounter"]}, **FEED)
     name = f"Encounter/{ward.json()['id']}"
     assert (await place.ask("GET", f"{name}?patient=ann")).json()["partOf"] != to(name)
+
+
+def labelled_results(place):
+    """Return, for each Observation in the chart, whether it is labelled HIV."""
+    latest = last_versions(place.hospital.ward.vault.chart(PID))
+    return ["HIV" in one.labels for _, one in latest if one.resource_type == "Observation"]
+
+
+async def test_a_result_inherits_from_the_visit_that_replaces_a_retracted_one(place):
+    await place.take(WITH_SYSTEM | {"id": "cancelled", "status": "entered-in-error"})
+    await place.ask("POST", "Observation", finding("x", **BY_SYSTEM), **FEED)
+    await place.take(WITH_SYSTEM | HIV | {"id": "stay"})
+    assert labelled_results(place) == [True]
+
+
+async def test_a_result_inherits_from_a_retracted_visit_however_it_names_it(place):
+    await place.take(WITH_SYSTEM | HIV | {"id": "cancelled", "status": "entered-in-error"})
+    for link in (IN_VISIT, BY_SYSTEM):
+        await place.ask("POST", "Observation", finding("x", **link), **FEED)
+    assert labelled_results(place) == [True, True]
+
+
+async def test_a_result_inherits_from_a_visit_with_any_urn(place):
+    for number, urn in enumerate(("urn:uuid:visit_1", "urn:oid:1.2.3")):
+        links = (to(urn), to(f"Encounter?identifier={number}"))
+        results = (("POST", "Observation", finding("x", encounter=one)) for one in links)
+        sent = bundle(("POST", "Encounter", numbered("Encounter", str(number), **ANN, **HIV)), *results)
+        sent["entry"][0]["fullUrl"] = urn
+        await place.ask("POST", "", sent, **FEED)
+    assert labelled_results(place) == [True] * 4
+
+
+async def test_a_lost_visit_stops_only_the_results_that_would_lose_their_label(place):
+    await place.take(WITH_SYSTEM | HIV | {"id": "stay"}, numbered("Encounter", "W", id="lost", **ANN))
+    vault = place.hospital.ward.vault
+    vault.store.delete(next(one.object for _, one in last_versions(vault.chart(PID)) if one.fhir_id == "lost"))
+    answers = [await place.ask("POST", "Observation", finding("x", **one), **FEED) for one in (BY_SYSTEM, IN_VISIT)]
+    assert ([one.status_code for one in answers], labelled_results(place)) == ([201, 503], [True])
