@@ -110,6 +110,7 @@ class IngestRun:
         is_whole = is_begun and await self._commit_again(ledger, batch_id) == len(part.items)
         if is_whole and not standing.has_later_versions(batch_id):  # Do not encrypt twice.
             return
+        standing.is_repeat = is_whole
         judged = await self._judged(ledger, part, patient, standing)
         portions = standing.portions(replace(part, judged=judged), is_begun=is_begun)
         while (portion := await trio.to_thread.run_sync(next, portions, None)) is not None:
@@ -122,6 +123,7 @@ class IngestRun:
                 self._count(prepared.manifest, receipt)
                 self.unjudged += prepared.unjudged
             await trio.to_thread.run_sync(standing.add, prepared.manifest)
+        standing.is_repeat = False
 
     def _without_new(self, portion: ChartPart) -> ChartPart:
         """Leave out the records that the chart lacks. An erasure keeps no trace by which to tell which it has taken."""

@@ -74,6 +74,8 @@ class ChartComparison:
         """The batches that hold the records which were not ingested again."""
         self.has_sensitive_visits = False
         self.has_erasures = False
+        self.is_repeat = False
+        """Whether all the incoming records were stored before. A dated version is then newer than an undated one."""
         self._vault, self._pid, self._origin = vault, pid, origin
         self._opened = lru_cache(_CACHED_BATCHES)(self._open_batch)
         self._knows_versions = knows_versions
@@ -272,6 +274,8 @@ class ChartComparison:
 
     def _is_newer(self, held: _StoredRecord, item: ExtractedResource) -> bool:
         resource = self._read(held) if item.media_type == FHIR_JSON else None
+        if self.is_repeat and _updated(item.resource) is None and _updated(resource) is not None:
+            return True
         told = _version if _updated(item.resource) == _updated(resource) else _updated
         mine, its = told(item.resource), told(resource)
         return mine is not None and its is not None and its > mine

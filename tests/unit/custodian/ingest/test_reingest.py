@@ -359,6 +359,13 @@ async def test_an_older_export_that_is_repeated_is_reported_as_older(house: Hous
     assert (runs[2].committed, house.left_out) == ([], [reingest.OLDER_VERSION])
 
 
+async def test_repeating_an_undated_file_does_not_undo_a_dated_correction(house: House) -> None:
+    """A vault dates every update that comes through a gateway."""
+    runs = [await house.take(one) for one in (weight("6.9"), weight("4.1", **of_day(2)), weight("6.9"))]
+    assert (runs[2].committed, house.left_out) == ([], [reingest.OLDER_VERSION])
+    assert (await house.take(weight("5.0"))).revised == 1
+
+
 async def test_repeating_an_ingest_does_not_bring_an_erased_record_back(house: House) -> None:
     """The second file has the erased record too, although its batch does not."""
     (first,) = batches(await house.take(weight("70 kg")))
