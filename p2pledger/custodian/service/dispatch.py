@@ -387,6 +387,8 @@ class CustodianDispatcher:
             return await self._handle_portal(request)
         if isinstance(request, EnrolmentRequest):
             return await self._handle_enrolment(request)
+        if isinstance(request, _Write):
+            return await self._handle_write(request)
         match request:
             case ListAllowed() | ListChanged() | ListPage() | ListVersions() | FindCosigners():
                 return await self._list(caller.key, request, None)
@@ -418,16 +420,6 @@ class CustodianDispatcher:
             case ListIdentifiers():
                 named = await self._look_up(self._directory.all_identifiers, request.system, request.value)
                 return IdentifiersReply(tuple(named))
-            case (
-                TakeIn()
-                | CreateRecords()
-                | TakeFilePart()
-                | ReviseRecord()
-                | CorrectRecord()
-                | PatchRecord()
-                | FindNumbered()
-            ):
-                return await self._handle_write(request)
             case Enrol() | CheckStaffList() | FindStaff() | CosignEmergency():
                 return await self._handle_staff(request)
             case KeepSlip():
