@@ -33,7 +33,7 @@ from p2pledger.records.wire.custodian_wire import LOST_CANDIDATE
 from p2pledger.service.http.errors import RequestError
 
 _HAS_CONDITION = re.compile(rb"[A-Za-z]\?identifier=")
-_WHOLE_IDENTIFIER = re.compile(r"[^|,\\]*\|[^|,\\]+")
+_ONE_IDENTIFIER = re.compile(r"([^|,\\]*\|)?[^|,\\]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class _Search:
     @property
     def passes_labels(self) -> bool:
         """Whether a record inherits labels through this reference even if it is not resolved."""
-        return any(_WHOLE_IDENTIFIER.fullmatch(one) for one in self.numbers)
+        return any(_ONE_IDENTIFIER.fullmatch(one) for one in self.numbers)
 
     def compiled(self) -> LocalSearch:
         """Return the search. Raises RequestError for a type that has no identifiers."""

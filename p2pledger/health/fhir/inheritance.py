@@ -121,6 +121,8 @@ class RecordLinks:
     is_ward_care: bool = False
     """Whether it is a flag, order or task, other than a referral."""
     has_narrative: bool = False
+    bare_numbers: tuple[tuple[str, str], ...] = ()
+    """The type and value of each reference like `Encounter?identifier=V`, which matches that value in any system."""
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordLinks":
@@ -129,7 +131,8 @@ class RecordLinks:
         names = {resource.get("id"), local_id(item.full_url or ""), *identifiers_of(resource)}
         known = frozenset(name for name in names if isinstance(name, str) and name)
         kinds = _is_ordinary_care(item), _is_stay(item), _is_ward_care(item)
-        return RecordLinks(item.resource_type, known, (*dict.fromkeys(_references(item)),), *kinds, "text" in resource)
+        references, bare = (*dict.fromkeys(_references(item)),), (*dict.fromkeys(_bare_numbers(item)),)
+        return RecordLinks(item.resource_type, known, references, *kinds, "text" in resource, bare)
 
 
 def _is_stay(item: ExtractedResource) -> bool:
@@ -318,6 +321,16 @@ class LabelGraph:
                 self._places[name].append(index)
         self._stays = {index for index, record in enumerate(records) if is_narrow and record.is_stay}
         self._targets = [[x for one in record.references for x in self.resolve(*one)] for record in records]
+        if any(record.bare_numbers for record in records):
+            self._add_bare_targets()
+
+    def _add_bare_targets(self) -> None:
+        numbered = defaultdict[tuple[str, str], list[int]](list)
+        for index, record in enumerate(self._records):
+            for name in (one for one in record.names if "|" in one):
+                numbered[record.kind, name.partition("|")[2]].append(index)
+        for index, record in enumerate(self._records):
+            self._targets[index] += (x for one in record.bare_numbers for x in numbered.get(one, ()) if x != index)
 
     def resolve(self, kind: str | None, name: str) -> list[int]:
         """Return the positions of the records that a reference names."""
@@ -423,6 +436,14 @@ def _references(item: ExtractedResource) -> Iterator[tuple[str | None, str]]:
     for value, element in item.derived(_objects):
         yield from _literal(value)
         yield from _logical(value, element)
+
+
+def _bare_numbers(item: ExtractedResource) -> Iterator[tuple[str, str]]:
+    """Yield the type and value of every conditional reference that gives an identifier without its system."""
+    for value, _ in item.derived(_objects):
+        if isinstance(address := value.get("reference"), str) and "?" in address:
+            path, _, query = address.partition("?")
+            yield from ((local_id(path), one) for one in parse_qs(query).get("identifier", ()) if "|" not in one)
 
 
 def _objects(item: ExtractedResource) -> list[tuple[Mapping[str, Any], str]]:

@@ -67,6 +67,13 @@ async def test_a_result_inherits_from_the_visit_that_replaces_a_retracted_one(pl
     assert labelled_results(place) == [True]
 
 
+async def test_a_result_inherits_from_a_later_visit_that_it_names_without_a_system(place):
+    for value in ("V", "W"):
+        await place.ask("POST", "Observation", finding("x", encounter=to(f"Encounter?identifier={value}")), **FEED)
+    await place.take(WITH_SYSTEM | HIV | {"id": "stay"}, numbered("Condition", "W", id="other", **ANN, **HIV))
+    assert sorted(labelled_results(place)) == [False, True]
+
+
 async def test_a_result_inherits_from_a_retracted_visit_however_it_names_it(place):
     await place.take(WITH_SYSTEM | HIV | {"id": "cancelled", "status": "entered-in-error"})
     for link in (IN_VISIT, BY_SYSTEM):
@@ -88,5 +95,6 @@ async def test_a_lost_visit_stops_only_the_results_that_would_lose_their_label(p
     await place.take(WITH_SYSTEM | HIV | {"id": "stay"}, numbered("Encounter", "W", id="lost", **ANN))
     vault = place.hospital.ward.vault
     vault.store.delete(next(one.object for _, one in last_versions(vault.chart(PID)) if one.fhir_id == "lost"))
-    answers = [await place.ask("POST", "Observation", finding("x", **one), **FEED) for one in (BY_SYSTEM, IN_VISIT)]
-    assert ([one.status_code for one in answers], labelled_results(place)) == ([201, 503], [True])
+    links = BY_SYSTEM, IN_VISIT, {"encounter": to("Encounter?identifier=V,X")}
+    answers = [await place.ask("POST", "Observation", finding("x", **one), **FEED) for one in links]
+    assert ([one.status_code for one in answers], labelled_results(place)) == ([201, 201, 503], [True, True])
