@@ -7,12 +7,10 @@ import trio
 
 from p2pledger.custodian.emergency.last_known import LastKnownState
 from p2pledger.custodian.emergency.store import EmergencyStore
-from p2pledger.custodian.node_client import home_copy_keys
 from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.hospital.merge_links import follow_links
 from p2pledger.primitives.errors import ConfigError, Rejected
 from p2pledger.records.emergency import OpenedSummary
-from p2pledger.records.judge.state_copy import FOLDER
 from p2pledger.sdk.connector import Connector
 
 
@@ -25,7 +23,7 @@ def open_note(
     """
     session, home, reader = connection.session, connection.home(), connection.persona()
     linked = _follow_links(connection, pid)
-    known = LastKnownState(home.layout.root / FOLDER, home_copy_keys(home), open_tables(home, custodian_of(home)))
+    known = LastKnownState.of(home)
 
     def check(one: bytes) -> bool:
         return known.check_opening(one, reader, session.now_ms(), [other for other in (pid, *linked) if other != one])

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, cosigner, tables_of, vault_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, cosigner, vault_of, with_connection
 from p2pledger.cli.common.drafts import make_draft
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import DurationValue, Hex, ref_of
@@ -93,9 +93,9 @@ def index(
 
 def _warn_of_duplicates(connection: Connection, vault: "Vault", pid: bytes, command: str) -> tuple[bytes, ...]:
     """Name the merged identities that have further records in the vault, and return them."""
-    from p2pledger.custodian.reads.duplicates import latest_duplicates
+    from p2pledger.custodian.emergency.last_known import LastKnownState
 
-    merged = latest_duplicates(tables_of(connection), pid, None)
+    merged = LastKnownState.of(connection.home()).duplicates(pid)
     duplicates = tuple(one for one in merged if next(vault.chart(one), None) is not None)
     for one in duplicates:
         say(

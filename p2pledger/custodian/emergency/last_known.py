@@ -11,18 +11,22 @@ from functools import partial
 from pathlib import Path
 
 from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.node_client import home_copy_keys
 from p2pledger.custodian.patients.reviews import ReviewRows
 from p2pledger.custodian.reads.duplicates import latest_duplicates
+from p2pledger.custodian.service import database
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health import parameters
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.queries import custodian_of
+from p2pledger.home.home import Home
 from p2pledger.primitives.errors import Code, Rejected, StoreError
 from p2pledger.records.judge.chain_judge import consents_in, decide_by_rule
 from p2pledger.records.judge.copy_file import CopiedState, CopyFile
 from p2pledger.records.judge.patient_judge import hospital_rule
 from p2pledger.records.judge.readers import reader_with_key
+from p2pledger.records.judge.state_copy import FOLDER
 from p2pledger.records.request_search import RequestTerms, RequestVariant, unsigned_request
 from p2pledger.records.staff_access import unknown_record
 from p2pledger.service.database.keys import StoreKeys
@@ -40,6 +44,12 @@ class LastKnownState:
     folder: Path
     keys: StoreKeys
     tables: Tables
+
+    @staticmethod
+    def of(home: Home) -> "LastKnownState":
+        """Return what a member's home knows. Raises ConfigError."""
+        tables = database.open_tables(home, database.custodian_of(home))
+        return LastKnownState(home.layout.root / FOLDER, home_copy_keys(home), tables)
 
     def check_opening(self, pid: bytes, person: PersonKeys, now_ms: int, linked: Sequence[bytes] = ()) -> bool:
         """Raise Rejected if the newest copy forbids an opening. Return False if the patient's choice is unknown.

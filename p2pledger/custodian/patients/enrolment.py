@@ -254,10 +254,9 @@ class PatientRegistry:
             return patient.merged
 
         def names(patients: EnrolmentRows) -> tuple[str, ...]:
-            if MergeRows(patients.rows).unconfirmed_group(pid):
-                return patient.merged
-            confirmed = {patients.index.name(system, one.pid) for one in status.merged}
-            return tuple(name for name in patient.merged if name in confirmed)
+            group = MergeRows(patients.rows).latest_group(pid, [one.pid for one in status.merged])
+            standing = {patients.index.name(system, one) for one in group}
+            return tuple(name for name in patient.merged if name in standing)
 
         return await self.read(names)
 

@@ -81,6 +81,20 @@ class MergeRows:
         group = self.group(pid)
         return group if any(self.unsent(member) for member in group) or self.unsent(pid) else []
 
+    def latest_group(self, pid: bytes, on_chain: Sequence[bytes]) -> list[bytes]:
+        """Return a patient's duplicates on the chain, or `group` while the chain has yet to confirm a change to it.
+
+        A patient who undoes a merge does so only on the chain, so a confirmed pair that the chain lacks never counts.
+        """
+        if not any(map(self.unsent, (pid, *self.group(pid)))):
+            return [*on_chain]
+        found, confirmed = [pid], {pid, *on_chain}
+        for member in found:
+            unsent = {one.other(member) for one in self.unsent(member)}
+            standing = [x for x in self.neighbours(member) if x in unsent or (x in confirmed) == (member in confirmed)]
+            found += [other for other in standing if other not in found]
+        return found[1:]
+
     def neighbours(self, pid: bytes) -> list[bytes]:
         """Return the identities that are merged with this one directly."""
         return [one.other(pid) for one in self._pairs(pid) if one.is_merged]

@@ -23,19 +23,12 @@ async def own_duplicates(ledger: LedgerClient, tables: Tables, pid: bytes) -> li
 
 
 def latest_duplicates(tables: Tables, pid: bytes, on_chain: Sequence[Merge] | None) -> list[bytes]:
-    """Return the duplicates on the chain, or those in the database while it has a change to send. This call blocks.
-
-    The database alone would not do, because a patient can undo a merge on the chain. It is used if `on_chain` is
-    None, for a caller that cannot know the chain's state.
-    """
+    """Return `MergeRows.latest_group`, or what the database says if the chain's state is unknown. This call blocks."""
 
     def read() -> list[bytes]:
         with tables.reading() as rows:
             merges = MergeRows(rows)
-            group = merges.group(pid)
-            if on_chain is None or any(map(merges.unsent, (pid, *group))):
-                return group
-            return [one.pid for one in on_chain]
+            return merges.group(pid) if on_chain is None else merges.latest_group(pid, [one.pid for one in on_chain])
 
     return tables.read_despite_outage(read)
 

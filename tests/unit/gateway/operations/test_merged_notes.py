@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from p2pledger.cli.access_log import emergency
+from p2pledger.cli.records import record_read
 from p2pledger.custodian.backup.restore_comparison import Restore
 from p2pledger.custodian.backup.restore_losses import accept_losses
 from p2pledger.custodian.emergency.store import CAPSULES
@@ -113,6 +114,28 @@ async def test_the_note_of_somebody_who_is_not_merged_stays_shut(ward: Place, ho
             MergeRows(rows).decide(ann.did, twin.did, is_merged=False)
             ReviewRows(rows).add(Review(ann.did, twin.did, "shared identifier"), inherits=True)
     assert (await summary(ward)).json()["type"] == "document"
+
+
+async def test_her_own_separation_holds_while_another_merge_waits_for_the_chain(ward: Place) -> None:
+    ann, twin, third = ward.people["ann"].did, ward.people["twin"], ward.patient("third").did
+    ward.submit(twin, PatientSeparate(twin.did, ann))
+    leave_note(ward, "third", 1)
+    assert (await summary(ward)).json()["type"] == "document"
+    ward.node.is_stuck = True
+    with ward.tables.transaction() as rows:
+        MergeRows(rows).decide(ann, third, is_merged=True)
+    assert await opened(ward, "ann") == ("by third", False)
+    assert [*await ward.running.directory.merged("ann")] == ["third"]
+
+
+async def test_an_index_names_no_duplicate_that_she_has_separated(ward: Place) -> None:
+    ann, twin = ward.people["ann"].did, ward.people["twin"]
+    given = SimpleNamespace(home=lambda: ward.home), SimpleNamespace(chart=lambda _: iter(["a batch"]))
+    await summary(ward)  # The service brings its copy of the state up to date.
+    assert record_read._warn_of_duplicates(*given, ann, "index") == (twin.did,)
+    ward.submit(twin, PatientSeparate(twin.did, ann))
+    await summary(ward)
+    assert record_read._warn_of_duplicates(*given, ann, "index") == ()
 
 
 async def test_a_vault_service_of_an_earlier_release_still_opens_her_own_note(ward: Place, monkeypatch) -> None:
