@@ -500,8 +500,9 @@ class VaultReader:
                 for vault, pid in await self._charts(patient)
             )
             error = (refusal_by_merge if is_closed else refusal)(query, await self.directory.member(query.caller))
-            if losses:  # No access has been allowed, so there is no page to put the warning on.
-                raise RefusalWithWarning(error.fault, " ".join(losses).removesuffix("."))
+            gaps = [*losses, *(f"{name} {why}." for name, why in sorted(missing.items()) if why == _HAS_DUPLICATE)]
+            if gaps:  # No access has been allowed, so there is no page to put the warning on.
+                raise RefusalWithWarning(error.fault, " ".join(gaps).removesuffix("."))
             raise RequestError(LOST_PATIENT) if not is_closed and await self._may_be_lost(requester) else error
         warnings = [f"{name} {why}." for name, why in sorted(missing.items())]
         copied = (vault.name for vault in listed if vault.may_be_from_replica)
@@ -736,8 +737,9 @@ class VaultReader:
                 raise
             return [], _SOMEBODY_ELSE
         further, has_closed = await self._of_foreign_duplicates(query, requester, vault, chart)
-        if not records and not further:  # A warning would reveal that the custodian knows the patient.
-            return [], ""
+        if not records and not further:  # About a closed chart, a warning would reveal that the custodian knows her.
+            is_open = not self.sessions.is_closed_by_merge(requester, vault.custodian, chart[1])
+            return [], _HAS_DUPLICATE if has_closed and is_open else ""
         doubts = [_UNCOMPARED] * (not is_settled) + [_HAS_DUPLICATE] * has_closed
         return [*records, *further], ". It ".join(doubts)
 

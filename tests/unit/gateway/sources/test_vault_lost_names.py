@@ -4,6 +4,7 @@ import json
 import shutil
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import create_autospec
 
 import pytest
 
@@ -12,6 +13,8 @@ from p2pledger.custodian.naming.record import Naming, Service
 from p2pledger.custodian.patients.details import PatientRecord
 from p2pledger.custodian.patients.enrolment_hold import HoldRows, missing_patients
 from p2pledger.custodian.patients.index import MISSING
+from p2pledger.gateway.search.paging import WHOLE
+from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
@@ -135,3 +138,21 @@ async def test_another_members_vault_adds_an_open_duplicate_and_warns_of_a_close
             assert "1900-01-01" not in (await place.ask("GET", path, **BTG)).text
         assert place.hospital.ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
         assert "merged" not in (await place.ask("GET", "Observation?patient=ann")).text
+
+
+async def test_another_members_vault_warns_if_an_open_chart_has_only_a_closed_duplicates_records(tmp_path, monkeypatch):
+    async def merged_warnings():
+        reader, query, types, patient, parameters, _ = asked.call_args.args
+        source = ChartSource("the vault", id16("Berg"), reader, None)
+        return " ".join((await source.search(ChartSearch(query, types, patient, parameters), WHOLE)).warnings)
+
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await add_twin(place)
+        reader = place.writing.records
+        reader.vaults[0] = replace(reader.vaults[0], is_foreign=True)
+        asked = create_autospec(type(reader).search, side_effect=type(reader).search)
+        monkeypatch.setattr(type(reader), "search", asked)
+        assert (await place.ask("GET", "Observation?patient=ann")).status_code == 403
+        assert "Berg has merged this patient" in await merged_warnings()
+        assert place.hospital.ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+        assert await merged_warnings() == ""
