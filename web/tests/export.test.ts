@@ -7,10 +7,12 @@ import { utf8 } from '../src/core/bytes'
 import { pack } from '../src/core/codec'
 import { Unavailable } from '../src/core/errors'
 import { dueMsOf } from '../src/core/rights'
+import type { ChartAccess } from '../src/patient/chart-access'
 import { type Holding, bundleOf } from '../src/patient/rights/fhir-bundle'
 import { collectWith, exactAnswer } from '../src/patient/rights/gateway-records'
 import { completeSummary, summaryOf } from '../src/patient/rights/summary-document'
 import { wrap } from '../src/patient/rights/text-pictures'
+import { fetchWholeRecord } from '../src/patient/rights/whole-record'
 import { postToGateway } from '../src/patient/sources'
 
 const UUID = '0c3151bd-1cbf-4d64-b04d-cd9187a4c6e0'
@@ -269,4 +271,15 @@ test('wrapping loses no character, with or without spaces', () => {
 test('an answer is due after one month, or at the end of a shorter one', () => {
   const due = (month: number, day: number) => new Date(dueMsOf(new Date(2027, month, day).getTime())).toDateString()
   expect([due(0, 15), due(0, 31), due(11, 31)]).toEqual(['Mon Feb 15 2027', 'Sun Feb 28 2027', 'Mon Jan 31 2028'])
+})
+
+test('a download names a duplicate that turns up only while its records are fetched', async () => {
+  const gaps: string[] = []
+  const reading = {
+    self: { ledger: { recordSources: async () => ({ vault: true }) } },
+    hospital: { name: 'A' },
+    download: { vault: async () => void gaps.push('A keeps a second record.') },
+  }
+  const access = { readings: () => [reading], knownGaps: () => [...gaps] } as unknown as ChartAccess
+  expect((await fetchWholeRecord(access, () => {})).gaps).toContain('A keeps a second record.')
 })

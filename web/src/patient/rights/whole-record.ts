@@ -50,6 +50,7 @@ export async function fetchWholeRecord(access: ChartAccess, onFetched: OnFetched
   const found = await Promise.all([...byHospital.values()].map((some) => fetchHospital(some, onFetched)))
   return {
     holdings: found.flatMap((one) => one.holdings),
-    gaps: [...new Set([...found.flatMap((one) => one.gaps), ...known])],
+    // A carer learns of a duplicate only by reading.
+    gaps: [...new Set([...found.flatMap((one) => one.gaps), ...known, ...access.knownGaps()])],
   }
 }
