@@ -389,6 +389,12 @@ async def test_a_ticket_is_kept_for_its_reader_alone_and_is_gone_afterwards(
         tickets.load(ticket.access_id)
 
 
+def test_a_recorded_index_is_read_with_and_without_its_duplicates() -> None:
+    start = f'{{"format": "p2pledger/chart-index/1", "pid": "{"01" * 16}", "custodian": "{"02" * 16}", "records": []'
+    assert ChartIndex.load(start + "}") == ChartIndex(b"\x01" * 16, b"\x02" * 16, ())
+    assert ChartIndex.load(start + f', "duplicates": ["{"03" * 16}"]}}').duplicates == (b"\x03" * 16,)
+
+
 def test_a_table_of_contents_is_written_and_read(ward: Ward) -> None:
     text = ward.chart.dump()
     assert ChartIndex.load(text) == ward.chart
