@@ -97,7 +97,6 @@ def test_a_confirmation_for_one_identity_keeps_the_duplicates_records_in_the_cha
     hospitals.world.acts(desk, lambda ledger: ledger.submit(PatientMerge(stage.patient[B].did, twin.did)))
     colleague = hospitals.visit(hospitals.consoles[B].replace(PRACTITIONER, CLERK))
     colleague.sees("Patient's number or name")
-    colleague.go("Second signature")
 
     doctor = hospitals.doctor(B)
     doctor.type("Patient's number", stage.patient[B].did.hex())
@@ -105,6 +104,8 @@ def test_a_confirmation_for_one_identity_keeps_the_duplicates_records_in_the_cha
     doctor.sees("Morphine")
     doctor.page.get_by_label("Colleague").select_option(CLERK)
     doctor.press("Ask to confirm")
+    doctor.sees("Waiting for Petra Novak")  # Until then, her inbox has the request that the test above left behind.
+    colleague.go("Second signature")
     colleague.press("Confirm")
     for allergen in ("Abacavir", "Morphine", "Latex"):
         expect(doctor.page.get_by_role("row").filter(has_text=allergen)).to_have_count(1)
