@@ -2,7 +2,8 @@
 
 1. A record has the labels of the records that it refers to. People and places pass on none, and a reference that
    names no record passes on none. The results in a report or panel have its labels. A label that the hospital put on a
-   visit reaches its wards and all that belongs to them.
+   visit reaches its wards and all that belongs to them. A label on a Patient is about the person, so a merged Patient
+   has it too.
 2. A visit then gains the labels of the diagnoses made during it, and passes them to its letters, orders and bills.
    They never reach ordinary care (medicines, results, vaccinations, allergies).
 3. Last, whatever exists only for a record gains its labels: its order, specimen, study, booking or file. So does a
@@ -16,6 +17,7 @@ from collections.abc import Iterator
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import permutations
 
 from tests.privacy.oracle.records import Link, Record
 from tests.privacy.oracle.state import State
@@ -116,6 +118,14 @@ class Labelling:
         else:
             yield Inheritance(visit, record, is_sure=record.type in ORDINARY_CARE, rounds=(1,))
 
+    def between_patients(self) -> Iterator[Inheritance]:
+        """Yield the ways between merged Patients. A vault takes some seconds to relabel them."""
+        for merge in self.state.merges:
+            pair = [self.state.current.get(f"Patient/{one}") for one in (merge.survivor, merge.duplicate)]
+            for source, heir in permutations(filter(None, pair), 2):
+                is_sure = not merge.has_vanished and not self.state.settings.in_vault(heir.site)
+                yield Inheritance(source, heir, is_sure, rounds=(1,))
+
     def starting_labels(self, record: Record) -> Labels:
         """Return the labels of a current version before it inherits. A vault may keep those of earlier versions."""
         found = self.own_labels(record)
@@ -138,6 +148,7 @@ class Labelling:
         current = self.state.current
         links = [(one, link) for one in current.values() for link in one.links if link.target in current]
         ways = [way for one, link in links for way in self.inheritances(one, link, current[link.target])]
+        ways += self.between_patients()
         own = {name: self.starting_labels(one) for name, one in current.items()}
         found, after = dict(own), []
         for number in (1, 2, 3):
