@@ -79,7 +79,7 @@ class Model:
     async def arrive(self):
         if (name := self.pick(PEOPLE.keys() - self.national.keys())) is None:
             return None
-        self.national[name] = self.random.choice([f"N-{name[0]}", "N-a", "N-b", "999999999"])
+        self.national[name] = self.random.choice([f"ID-{name[0]}", "ID-a", "ID-b", "999999999"])
         ways = self.random.sample(["ADT", "FHIR"], self.random.randint(1, 2))
         for way in ways:
             if way == "ADT":
