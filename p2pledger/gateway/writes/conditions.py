@@ -39,11 +39,11 @@ from p2pledger.gateway.writes.overlay_patients import PatientWriter
 from p2pledger.gateway.writes.own_condition import not_met, require_met, stated_by
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
-    MALFORMED,
     VERSION_CONFLICT,
     WriteRequest,
     meta_version,
     parse_resource,
+    require_id_of_match,
 )
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords, has_numbers
 from p2pledger.health.fhir.editing import editable
@@ -313,8 +313,7 @@ class Conditions:
         identifier, version = str(found.resource.get("id")), meta_version(found)
         if is_create:
             return replace(request, identifier=identifier, match=version and f'W/"{version}"')
-        if item is not None and item.resource.get("id", identifier) != identifier:
-            raise RequestError(MALFORMED)
+        require_id_of_match(self.query, item, identifier)
         data = request.data if item is None else msgspec.json.encode({**editable(item), "id": identifier})
         request = replace(request, identifier=identifier, data=data)
         if not self.query.is_source:

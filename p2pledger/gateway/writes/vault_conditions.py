@@ -31,7 +31,13 @@ from p2pledger.gateway.writes.conditions import (
     with_targets,
 )
 from p2pledger.gateway.writes.own_condition import not_met, require_met
-from p2pledger.gateway.writes.stored import MALFORMED, VERSION_CONFLICT, WriteRequest, meta_version, parse_resource
+from p2pledger.gateway.writes.stored import (
+    VERSION_CONFLICT,
+    WriteRequest,
+    meta_version,
+    parse_resource,
+    require_id_of_match,
+)
 from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.subjects import subjects_of
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
@@ -97,8 +103,7 @@ class VaultConditions:
         identifier, tag, owner = match
         if request.method == "POST":
             return replace(request, identifier=identifier, match=tag), owner
-        if item is not None and item.resource.get("id", identifier) != identifier:
-            raise RequestError(MALFORMED)
+        require_id_of_match(self.query, item, identifier)
         data = request.data if item is None else edited({**editable(item), "id": identifier}).data
         is_stated = request.match is not None or (item is not None and meta_version(item) is not None)
         request = replace(request, identifier=identifier, data=data, match=request.match if is_stated else tag)

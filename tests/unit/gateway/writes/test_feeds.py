@@ -53,6 +53,31 @@ async def test_a_source_files_and_corrects_records_in_a_closed_chart_and_each_wr
     assert found.is_fault and "[services.lab]" in found.remedy
 
 
+async def test_a_source_repeats_and_corrects_a_conditional_update_that_has_its_own_id(place):
+    place.patient("ann")
+    feed, result = program(place), numbered("Observation", "7", id="own", status="final", **ANN)
+    bodies = result, result, result | {"status": "corrected"}
+    answers = [await send(place, "PUT", "Observation?identifier=7", one, **feed) for one in bodies]
+    assert [one.status_code for one in answers] == [201, 200, 200]
+    results = [one.resource for (kind, _), one in place.behind.records.items() if kind == "Observation"]
+    assert [one["status"] for one in results] == ["corrected"]
+
+
+async def test_a_source_does_so_in_a_vault_too(tmp_path):
+    async with vault_place(tmp_path, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        await place.take(finding("first"))
+        result, feed = (
+            numbered("Observation", "7", id="own", status="final", **ANN),
+            {"who": "feed", "scope": "system/*.cu"},
+        )
+        bodies = result, result, result | {"status": "corrected"}
+        answers = [await place.ask("PUT", "Observation?identifier=7", one, **feed) for one in bodies]
+        assert [one.status_code for one in answers] == [201, 200, 200]
+        found = await place.ask("GET", "Observation?patient=ann&identifier=7")
+        assert [one["resource"]["status"] for one in found.json()["entry"]] == ["corrected"]
+
+
 async def test_only_a_source_is_told_that_a_patient_is_unknown(place):
     for name, text in (("feed", "not enrolled here"), ("lab", "No consent allows")):
         answer = await send(place, "POST", "Observation", observation("x", **BEN), **program(place, name))
