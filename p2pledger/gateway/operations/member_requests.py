@@ -6,6 +6,7 @@ the first one is made before the search runs, and later ones are written into th
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from math import inf
 from urllib.parse import urlencode
@@ -31,6 +32,7 @@ from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import OVERLAY, SHARED_TYPES
 from p2pledger.gateway.requests import NOBODY, unsupported, valid_id
+from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.paging import COUNTED_MAX, Slice
 from p2pledger.gateway.search.references import referred_to
 from p2pledger.gateway.sources.overlay import OverlayReader
@@ -285,9 +287,18 @@ class MemberRequests:
             parameters = upstream_parameters(stated, types, search, patient)
             return await self.records.search(read.query, types, patient, parameters, read.part)
         except RequestError as failure:
+            if failure.fault is NOT_FOUND and not _is_for_file(read.ask) and await self._lists_any(search.types):
+                raise RequestError(NO_UPSTREAM, "the upstream server answers 404 for a type that it lists") from failure
             if failure.fault is NOT_FOUND or (failure.fault is DENIED and read.guest.needed):
                 return None
             raise
+
+    async def _lists_any(self, types: Sequence[str]) -> bool:
+        """Return whether the server says that it has one of these types, apart from Patient, which is read by id."""
+        with suppress(RequestError):
+            listed = values_at(await self.records.upstream.capabilities(), ["rest", "resource", "type"])
+            return any(one in types and one != "Patient" for one in listed)
+        return False
 
     async def _nothing(self, query: RecordQuery, visit: Visit, chart: PatientChart) -> Page:
         """Return an answer without records, which takes an access too."""

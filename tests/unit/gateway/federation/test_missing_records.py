@@ -134,3 +134,18 @@ def test_the_patient_herself_gets_a_page_of_it_too(monkeypatch):
     herself = Caller("ann", (Scope("patient"),), patient="ann", is_patient=True)
     _, (answer,) = slow_chart(monkeypatch, OURS, Ask(herself, RESULTS))
     assert (answer.status, len(answer.shown), '"total"' in answer.text) == (200, 6, False)
+
+
+def test_a_type_for_which_a_partners_server_answers_404_is_said_to_be_missing(monkeypatch):
+    get = client.get_with_headers
+
+    async def misrouted(http, url, *more):
+        path = addresses.upstream(THEIRS) + "/AllergyIntolerance"
+        return await get(http, path + "/none" if url.startswith(path) else url, *more)
+
+    monkeypatch.setattr(client, "get_with_headers", misrouted)
+    ours, theirs = record("AllergyIntolerance", 1, "ann"), record("AllergyIntolerance", 2)
+    for one in exchanges(
+        Settings("merged", "basic-normal"), (ours, theirs), Ask(DOCTOR, ALLERGIES), Ask(EMERGENCY, ALLERGIES)
+    ):
+        assert (one.shown, "may be missing" in one.text) == ([ours], True)
