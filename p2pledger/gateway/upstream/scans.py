@@ -122,15 +122,19 @@ class OrderedScan:
         self._waiting = deque[ExtractedResource]()
         self._page: ResultPage | None = None
         self._has_begun = self._has_read_all = False
+        self._first_count: int | None = None
+        """The size of page that the search began with, until it is repeated with pages of the usual size."""
 
     async def take(self, count: int) -> list[ExtractedResource]:
         """Return so many further results, or all that are left."""
         while len(self._waiting) < count and not self._has_read_all:
             if not self._has_begun:
-                self._has_begun = True
+                self._has_begun, self._first_count = True, count
                 await self._begin(count)
             elif self._page is None:
                 await self._sort_here(count)
+            elif self._is_restart_cheaper(self._page, count - len(self._waiting)):
+                await self._restart()
             else:
                 await self._turn(self._page)
             require_room(sum(len(one.data) for one in self._waiting))
@@ -167,6 +171,18 @@ class OrderedScan:
         dates = [rank for one in page.items if any(rank := one.derived(_rank, ""))]
         if len(page.search.categories) <= 1 and len({*dates}) > 1 and dates == sorted(dates, reverse=True):
             self._add(page)
+
+    def _is_restart_cheaper(self, page: ResultPage, lacking: int) -> bool:
+        """Return whether so many results were hidden that the small pages of the start would take more requests."""
+        size, usual = len(page.items), self._scan.upstream.traits.page_size
+        if self._first_count is None or page.next_url is None or not self._first_count <= size <= usual // 4:
+            return False
+        return lacking // size > (len(self._seen) + lacking) // usual + 1
+
+    async def _restart(self) -> None:
+        """Repeat the search with pages of the usual size. Results that were handed out are skipped."""
+        scan, self._first_count, self._page = self._scan, None, None
+        self._add(await scan.first(scan.sort or ([] if self._ranking is None else [("_sort", "-date")])))
 
     async def _resume(self, bookmark: Bookmark) -> bool:
         """Read a page again. Return False if it has expired, or if results may have moved up past it."""

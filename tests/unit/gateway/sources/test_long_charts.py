@@ -102,6 +102,14 @@ async def test_a_page_costs_the_same_wherever_it_is(place, sent):
     assert max(costs) <= 60, "the others list further results, from where the last listing stopped"
 
 
+async def test_a_long_run_of_hidden_records_is_not_read_in_small_pages(place, sent):
+    hidden = range(6, 150)
+    admit(place, *(result(day, **(HIV if day in hidden else {})) for day in range(152)))
+    first = await place.get(NEWEST)
+    assert len(sent) <= 5
+    assert await all_pages(place, first) == names([151, 150, *reversed(range(6))])
+
+
 async def test_the_client_or_the_hospital_can_do_without_the_total(place):
     admit(place, *map(result, range(201)), limit=5_000)
 
