@@ -199,6 +199,11 @@ def _houses(home: Home) -> Iterator[tuple[str, dict[str, Any]]]:
     chosen = {str(table.get("member")): key for key, table in tables if isinstance(table, dict)}
     short = {name: re.sub("[^a-z0-9]+", "-", name.lower())[:32].strip("-") for name, _ in _partners(home)}
     for name, partner in _partners(home):
+        if name in chosen and not partner.gateway and "base" not in dict(tables)[chosen[name]]:
+            raise ConfigError(
+                f"gateway.houses.{chosen[name]} needs the address of that partner's gateway: set 'gateway' under "
+                f'[partners."{name}"]. If its records are in a vault, use [gateway.vault.custodians] instead'
+            )
         if partner.gateway and (systems or name in chosen):
             is_usable = short[name] and [*short.values(), *chosen.values()].count(short[name]) == 1
             key = short[name] if is_usable else home.address_book.named(name).organisation.hex()

@@ -175,6 +175,11 @@ def test_the_gateway_gets_the_database_with_its_own_role_and_never_the_custodian
         ("Hôpital St. Jean", "Nobody", "partners.Nobody"),
         ("Hôpital St. Jean", "City", "your own organisation"),
         ("{gateway", '{keys = ["12"], gateway', "not an account key"),
+        (
+            '{gateway = "https://fhir.jean.example/r4", portal = "https://portal.jean.example"}\n[vault]',
+            '{}\n[gateway.houses.jean]\nmember = "Hôpital St. Jean"\n[vault]',
+            "needs the address of that partner's gateway",
+        ),
         ("https://portal.city", "http://portal.city", "portal.base"),
         ("https://fhir.city", "http://fhir.city", "must be an https URL"),
         ("notices@city.example", "nobody", "not a single, plain e-mail address"),
