@@ -24,6 +24,7 @@ from p2pledger.gateway.sources.remote import DOUBTFUL, RemoteGatewayReader
 from p2pledger.gateway.sources.source import RecordSource, RefusalWithWarning
 from p2pledger.gateway.sources.table_links import UNCOMPARED, TableLinks
 from p2pledger.gateway.time_budgets import waiting_for
+from p2pledger.gateway.time_limits import fail_after_limit, time_left_s
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE
 from p2pledger.health.fhir.search.ranking import Rank
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -31,6 +32,8 @@ from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.service.http.errors import Fault, RequestError
 
 _REFUSED = "The ledger or a vault service refuses this request."
+_EMERGENCY_SHARE = 0.9
+"""A source that hangs, even our own, must leave an emergency the time to serve what the others have sent."""
 _log = structlog.get_logger()
 
 
@@ -119,12 +122,14 @@ class ChartSource:
                 return SourceAnswer(self)
             parameters = translated
         # A vault needs its time to turn to a failover replica, and an emergency waits for everything.
-        gets_full_time = self.base is None or self.aliases is None or search.query.named_purpose == "BTG"
+        is_emergency = search.query.named_purpose == "BTG"
+        gets_full_time = self.base is None or self.aliases is None or is_emergency
         try:
             with (
+                fail_after_limit(_EMERGENCY_SHARE * time_left_s() if is_emergency else math.inf),
                 waiting_for(self._patience, self.timeout_s)
                 if gets_full_time
-                else self._patience.waiting(self.timeout_s)
+                else self._patience.waiting(self.timeout_s),
             ):
                 is_settled = self.links is None or await self.links.ask_source(search.query, search.patient)
                 shown = await self.records.search(search.query, types, search.patient, parameters, part)

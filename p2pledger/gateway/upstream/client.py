@@ -250,7 +250,9 @@ class Upstream:
         async with stated.lock:
             if trio.current_time() >= stated.until_s:
                 try:
-                    stated.known, kept_s = (await self.read("metadata")).resource, _STATEMENT_S
+                    # A server that hangs must not use up the request's time, since the old statement will do.
+                    with responses_within(time_left_s() / 4 if stated.known else inf):
+                        stated.known, kept_s = (await self.read("metadata")).resource, _STATEMENT_S
                 except RequestError:
                     kept_s = _STATEMENT_RETRY_S
                 stated.until_s = trio.current_time() + kept_s

@@ -149,3 +149,20 @@ def test_a_type_for_which_a_partners_server_answers_404_is_said_to_be_missing(mo
         Settings("merged", "basic-normal"), (ours, theirs), Ask(DOCTOR, ALLERGIES), Ask(EMERGENCY, ALLERGIES)
     ):
         assert (one.shown, "may be missing" in one.text) == ([ours], True)
+
+
+@pytest.mark.parametrize("mode", ["merged", "mixed"])
+def test_an_emergency_gets_the_partners_records_while_our_own_server_hangs(monkeypatch, mode):
+    theirs = record("AllergyIntolerance", 2)
+    delay(monkeypatch, OURS, lambda _: 3600 if trio.current_time() > 100 else 0.05)
+    _, *answers = exchanges(
+        Settings(mode, "basic-normal"),
+        (record("AllergyIntolerance", 1, "ann"), theirs),
+        Ask(DOCTOR, ALLERGIES),
+        Wait(400),
+        Ask(EMERGENCY, ALLERGIES),
+        Wait(400),
+        Ask(EMERGENCY, Everything("ann")),
+    )
+    for answer in answers:
+        assert (answer.shown, "may be missing" in answer.text) == ([theirs], True), answer.text
