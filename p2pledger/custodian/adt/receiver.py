@@ -78,11 +78,10 @@ class Receiver:
         return acknowledgement(message, None, self.now_s(), remark)
 
     async def _apply(self, message: Message, changes: Sequence[Change]) -> bool:
-        """Apply a message, and return whether it has merged two records in doubt. Raises MessageRefused."""
+        """Apply a message, and return whether it leaves two records merged in doubt. Raises MessageRefused."""
         try:
             pids = await self._store(message, changes) if changes else ()
-            has_merged = any(isinstance(one, Merge) for one in changes)
-            return has_merged and await self.patients.has_doubtful_merge(pids)
+            return len(pids) > 1 and await self.patients.has_doubtful_merge(pids)
         except MessageRefused:
             raise
         except EnrolmentHeld as error:  # Asking for a retry would hold up the messages about known patients too.
@@ -139,7 +138,8 @@ def _apply_once(message: Message, changes: Sequence[Change], receipt: _Receipt, 
     if rows.get(APPLIED, receipt.name) is not None:
         return []
     rows.put(APPLIED, {receipt.name: b""}, receipt.expires_ms)
-    return [pid for change in changes for pid in _apply_change(message, change, admissions)]
+    pids = [pid for change in changes for pid in _apply_change(message, change, admissions)]
+    return [*pids, *admissions.contradicted]
 
 
 def _apply_change(message: Message, change: Change, admissions: Admissions) -> Sequence[bytes]:

@@ -5,7 +5,7 @@ two records: they stay apart, and go to the desk's review list.
 """
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from p2pledger.custodian.patients.details import PatientRecord, is_placeholder
 from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld
@@ -37,6 +37,8 @@ class Admissions:
     """Applies admission messages inside one database transaction. All methods raise InvalidInput."""
 
     patients: EnrolmentRows
+    contradicted: list[bytes] = field(default_factory=list)
+    """The identities whose merge with an admitted record was undone or listed, because of that record's new details."""
 
     def admit(self, record: PatientRecord) -> Bytes16:
         """Return a patient's pid, enrolling them if they are new. Raises EnrolmentHeld too."""
@@ -53,9 +55,13 @@ class Admissions:
         if pid is not None and not may_rename and patients.details.of(pid).is_somebody_else(record.person):
             raise InvalidInput(_SOMEBODY_ELSE)
         pid = pid or patients.new_pid(key)
+        doubts, systems = patients.merge_doubts, record.national_systems
+        self.contradicted.extend(doubts.release_unused_number(pid, record.person))
+        before = doubts.particulars(pid, systems)
         self._update_identifiers(pid, record)
         patients.details.withdraw(pid, record.withdrawn_details if record.is_correction else frozenset())
         patients.update_details(pid, record.person)
+        self.contradicted.extend(doubts.weigh_change(pid, before, systems))
         patients.twins.check_numbers(pid, record.identifiers)
         return pid
 

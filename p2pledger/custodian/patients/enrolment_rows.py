@@ -16,7 +16,7 @@ from p2pledger.custodian.patients.deaths import DeathRows
 from p2pledger.custodian.patients.details import Demographics, DetailRows, differing_systems, is_placeholder
 from p2pledger.custodian.patients.enrolment_hold import CONFIRMED, HELD, HoldRows
 from p2pledger.custodian.patients.index import Identifier, IndexRows, Person
-from p2pledger.custodian.patients.merge_doubts import MergeDoubts, is_doubtful
+from p2pledger.custodian.patients.merge_doubts import MergeDoubts, Particulars, is_doubtful
 from p2pledger.custodian.patients.merges import Duplicate, MergeRows, TooManyMerged
 from p2pledger.custodian.patients.reviews import Review, ReviewRows
 from p2pledger.custodian.patients.twins import TwinRows
@@ -120,7 +120,7 @@ class EnrolmentRows:
         self.merges.decide(pid, other, is_merged=is_merged)
         if is_merged:
             self.reviews.close(pid, other)
-        elif was_merged:
+        elif was_merged or self.merge_doubts.is_listed(pid, other):
             self.reviews.tell_apart(pid, other, "a separation")
             self.merge_doubts.settle(pid, other)
             self._follow_separation(pid, other)
@@ -239,7 +239,8 @@ class EnrolmentRows:
         source = (system, entry.id)
         if self.index.find(source) is not None:
             return False
-        known = self._admitted(system, entry)
+        if (known := self._admitted(system, entry)) is not None:
+            self.merge_doubts.release_unused_number(known, _person_in(entry))
         self._bind_to(known or self.new_pid(source), source, entry)
         return known is None
 
@@ -296,7 +297,9 @@ class EnrolmentRows:
         doubts = [*self._doubts(pid, system, entry)]
         for review, inherits in doubts:
             self.reviews.add(review, inherits=inherits)
+        described = Particulars(self.details.of(pid))
         self.update_details(pid, _person_in(entry))
+        self.merge_doubts.weigh_change(pid, described)
         if (listing := self._changed_listing(pid, system, entry)) is not None:
             NumberRows(self.rows).replace(pid, system, [listing])
             self.__dict__.pop("_has_listed", None)

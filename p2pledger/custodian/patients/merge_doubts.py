@@ -3,6 +3,9 @@
 Three things can differ: the name, the date of birth and a national number. One difference is what makes a duplicate.
 Two leave a doubt, so the merge is carried out and listed, because a chart must not lack its other half meanwhile.
 With all three, the records are two people.
+
+The evidence is weighed again when a merged record gets new details, because a hospital may give a number that it has
+merged away to another patient.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -11,7 +14,9 @@ from typing import TYPE_CHECKING
 
 from p2pledger.custodian.patients.details import Demographics, differing_systems
 from p2pledger.custodian.patients.index import Identifier
+from p2pledger.custodian.patients.reviews import Review
 from p2pledger.custodian.service.database import Tables
+from p2pledger.primitives.ids import Bytes16
 
 if TYPE_CHECKING:
     from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
@@ -69,8 +74,52 @@ class MergeDoubts:
 
     def has(self, pid: bytes, other: bytes) -> bool:
         """Return whether two records are merged in doubt."""
-        is_listed = self.patients.rows.get(TABLE, _key(pid, other)) is not None
-        return is_listed and other in self.patients.merges.neighbours(pid)
+        return self.is_listed(pid, other) and other in self.patients.merges.neighbours(pid)
+
+    def is_listed(self, pid: bytes, other: bytes) -> bool:
+        """Return whether a doubt about two records is unsettled, even if they are apart now."""
+        return self.patients.rows.get(TABLE, _key(pid, other)) is not None
+
+    def release_unused_number(self, pid: bytes, person: Demographics) -> list[bytes]:
+        """Undo the merge of a record that is only a number, if its first details are somebody else's.
+
+        Return the identity that it has left, if any. Records or restrictions may have been filed under the number
+        meanwhile, so the two go to the review list, and the restrictions of each hold for both.
+        """
+        patients, others = self.patients, self.patients.merges.neighbours(pid)
+        if len(others) != 1 or not patients.merges.is_decided(pid, others[0]):
+            return []
+        is_unused = patients.details.of(pid) == Demographics() and len(patients.index.identifiers(pid)) == 1
+        if not (is_unused and patients.may_be_born(pid, person.born)):
+            return []
+        if not is_doubtful([Particulars(person)], self._of_others(pid, ())):
+            return []
+        pids = Bytes16(pid), Bytes16(others[0])
+        patients.decide(*pids, is_merged=False)
+        for heir, source in (pids, pids[::-1]):
+            patients.reviews.reopen(Review(heir, source, "linked"), inherits=True)
+        self.note(*pids)  # The chain refuses the separation if the first patient has claimed both identities.
+        return others
+
+    def weigh_change(self, pid: bytes, before: Particulars, systems: Collection[str] = ()) -> list[bytes]:
+        """List a record's merges if its new particulars fit none of the merged records. Return the other sides.
+
+        The change is not refused, because results would still be filed under the number, and nobody would look at the
+        merge. A merge that a clerk has confirmed is listed again only if the record has become somebody else.
+        """
+        neighbours = self.patients.merges.neighbours(pid)
+        if not neighbours or (after := self.particulars(pid, systems)) == before:
+            return []
+        others = self._of_others(pid, systems)
+        if not is_doubtful([after], others) or (is_doubtful([before], others) and not is_doubtful([after], [before])):
+            return []
+        listed = [one for one in neighbours if is_doubtful([after], [self.particulars(one, systems)])] or neighbours
+        for other in listed:
+            self.note(pid, other)
+        return listed
+
+    def _of_others(self, pid: bytes, systems: Collection[str]) -> list[Particulars]:
+        return self.of_group(pid, systems)[1:]
 
 
 def are_two_people(survivor: Sequence[Particulars], duplicates: Sequence[Particulars]) -> bool:

@@ -99,6 +99,10 @@ class MergeRows:
         """Return the identities that are merged with this one directly."""
         return [one.other(pid) for one in self._pairs(pid) if one.is_merged]
 
+    def is_decided(self, pid: bytes, other: bytes) -> bool:
+        """Return whether a clerk or a message has merged or separated two identities, so that links do not count."""
+        return self._pair(pid, other).decision is not None
+
     def decide(self, pid: bytes, other: bytes, *, is_merged: bool) -> Duplicate:
         """Merge or separate two identities, whatever their links say. Raises InvalidInput if the group is full."""
         pair = replace(self._pair(pid, other), decision=is_merged)

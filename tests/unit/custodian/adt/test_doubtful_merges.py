@@ -6,7 +6,8 @@ import pytest
 
 from p2pledger.custodian.patients.merge_doubts import TABLE
 from p2pledger.custodian.patients.review_desk import ReviewDesk
-from tests.support.custodian.adt_feed import Feed, message, mrg, pid
+from p2pledger.records.wire.enrolment_wire import DetailedEntry
+from tests.support.custodian.adt_feed import MRN, Feed, message, mrg, pid
 
 SMITH, JONES = ("Smith^Jane", "19500202", "N1"), ("Jones^Ada", "20010909", "N2")
 
@@ -80,3 +81,76 @@ async def test_an_unidentified_arrival_does_not_join_two_people(tmp_path):
     feed = await admitted(tmp_path, SMITH, JONES, ("Unknown", "", ""))
     assert await feed.code(message("A40", segment(2, *JONES), mrg("3"))) == "AA"
     assert await feed.code(message("A40", segment(1, *SMITH), mrg("3"))) == "AE205"
+
+
+# A number that is merged away, and later describes somebody else
+
+
+async def store_patient(feed, number, name, born, _national):
+    """Do what a gateway does when it reads the Patient with this record number."""
+    day = f"{born[:4]}-{born[4:6]}-{born[6:]}"
+    entry = DetailedEntry(f"p{number}", ((MRN, str(number)),), (), (), (), (), name.replace("^", ", "), day)
+    await feed.patients.change(lambda patients: patients.enrol("https://city.example/fhir/Patient", [entry]))
+
+
+async def describe(feed, way, number, person):
+    """Give a record these details, and return whether the sender gets a remark."""
+    if way == "Patient":
+        await store_patient(feed, number, *person)
+        return False
+    _, answer = await feed.send(message(way, segment(number, *person), msh10=f"{way}-{number}"))
+    assert answer[1] == "AA"
+    return len(answer) > 3
+
+
+async def with_unused_number(folder):
+    feed = await admitted(folder, SMITH)
+    assert await feed.code(message("A40", segment(1, *SMITH), mrg("2"))) == "AA"
+    return feed, await feed.pid("1"), await feed.pid("2")
+
+
+@pytest.mark.parametrize("way", ["A01", "A08", "Patient"])
+@pytest.mark.parametrize("national", ["N2", ""])
+async def test_an_unused_number_leaves_its_merge_when_somebody_else_gets_it(tmp_path, way, national):
+    feed, smith, jones = await with_unused_number(tmp_path)
+    await describe(feed, way, 2, (*JONES[:2], national))
+    assert not await feed.are_merged("1", "2") and await reasons(feed) == ["linked"]
+    assert [await feed.patients.unconfirmed_group(one) for one in (smith, jones)] == [[jones], [smith]]
+    assert await feed.code(message("A37", pid("1", name=""), pid("2", name=""))) == "AA"
+    assert (await reasons(feed), await feed.patients.unconfirmed_group(jones)) == ([], [])
+
+
+async def test_the_merge_is_in_doubt_if_the_chain_refuses_to_release_the_number(tmp_path):
+    feed, smith, _ = await with_unused_number(tmp_path)
+    await describe(feed, "A01", 2, JONES)
+    await feed.patients.change(lambda patients: patients.undo_refused(*patients.merges.unsent(smith)))
+    assert await feed.are_merged("1", "2") and await reasons(feed) == ["doubtful merge"]
+
+
+@pytest.mark.parametrize("way", ["A01", "Patient"])
+@pytest.mark.parametrize("person", [SMITH, ("Miller^Jane", "19500202", ""), ("Unknown^Female", "19700615", "")])
+async def test_a_duplicate_that_is_described_only_after_its_merge_stays_merged(tmp_path, way, person):
+    feed, _, _ = await with_unused_number(tmp_path)
+    assert not await describe(feed, way, 2, person)
+    assert await feed.are_merged("1", "2") and await reasons(feed) == []
+
+
+@pytest.mark.parametrize("way", ["A08", "Patient"])
+@pytest.mark.parametrize("number", [1, 2])
+async def test_a_merge_is_listed_when_one_of_its_records_becomes_somebody_else(tmp_path, way, number):
+    feed = await admitted(tmp_path, SMITH)
+    assert await feed.code(message("A47", segment(2, *SMITH), mrg("1"))) == "AA"
+    await store_patient(feed, number, *SMITH)
+    assert await describe(feed, way, number, JONES) == (way == "A08")
+    assert await feed.are_merged("1", "2") and await reasons(feed) == ["doubtful merge"]
+    await feed.patients.decide(await feed.pid("1"), await feed.pid("2"), is_merged=True)
+    assert not await describe(feed, "A31", number, ("Jones^Adah", JONES[1], "")) and await reasons(feed) == []
+    assert await describe(feed, "A13", number, ("Roth^Bert", "19660606", "N3"))
+
+
+@pytest.mark.parametrize("first", [("Smyth^Jane", "19500202", "N1"), ("Unknown^Female", "19700615", "")])
+async def test_a_corrected_name_or_an_identified_arrival_raises_no_doubt(tmp_path, first):
+    feed = await admitted(tmp_path, first)
+    assert await feed.code(message("A47", segment(2, *first), mrg("1"))) == "AA"
+    assert not await describe(feed, "A08", 2, SMITH)
+    assert await feed.are_merged("1", "2") and await reasons(feed) == []
