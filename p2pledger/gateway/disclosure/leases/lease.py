@@ -11,6 +11,7 @@ from p2pledger.gateway.disclosure.leases.unnamed import UNNAMED, is_unnamed, nam
 from p2pledger.gateway.people.enrolment import Replies
 from p2pledger.gateway.precheck.chart import Chart, NamedByConsents
 from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.enrolment.status import status_of
 from p2pledger.primitives.errors import Code, P2PLedgerError
 from p2pledger.records.chart_index import IndexEntry
 from p2pledger.records.judge.chain_judge import Case, CopiedChain
@@ -81,6 +82,12 @@ class Lease:
             and (not request.classes or {entry.class_handle, *entry.related_classes} <= set(request.classes))
             and (self._named is None or is_unnamed(entry, self._named))
         )
+
+    def may_have_merged(self, since_s: float) -> bool:
+        """Return whether a patient who had no merges at this time may have one now. The lease must be confirmed."""
+        if self._judged is None:
+            return trio.current_time() >= since_s + self.trust_s
+        return bool(status_of(self.request.pid, self._judged.state).merged)
 
     async def confirm(self) -> bool:
         """Return whether the lease can be used."""

@@ -89,7 +89,9 @@ class LeaseLookups:
     def _take_over(self, visit: Visit, lease: Lease) -> None:
         """Copy into a new lease the first request's chart, and its finding that the patient has no merges."""
         found, kept = self._before_lease.pop(visit.key, None), lease.lookups
-        if found is not None and not found.merged and not kept.enrolments and kept.chart is None:
+        if found is None or lease.may_have_merged(found.began_s):  # A lease sees changes only from its first use on.
+            return
+        if not found.merged and not kept.enrolments and kept.chart is None:
             kept.merged_until_s, kept.enrolments = found.merged_until_s, found.enrolments
             kept.links_found = found.links_found
             if found.chart is not None and found.chart.held.pid == lease.request.pid and not found.chart.is_waiting:

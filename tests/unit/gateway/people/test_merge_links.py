@@ -14,6 +14,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.service.database.keys import StoreKeys
 from p2pledger.service.database.store import Store
 from p2pledger.service.http.errors import RequestError
+from tests.unit.gateway.disclosure.test_leases import until_copied
 from tests.unit.gateway.enrolling import MRN, hospital_in, link, peer_activity, person
 from tests.unit.gateway.people.test_enrolment import object_with_wallet
 from tests.unit.gateway.place import ids, observation
@@ -59,6 +60,18 @@ async def test_a_lease_notices_a_merge_within_its_second(tmp_path, monkeypatch, 
             behind.put(person("twin", link=by_number("ann"), **hospital.just_changed()))
             frozen_time.now_s += 0.5
         assert (await hospital.pulses("ann")).status_code == 403
+
+
+@pytest.mark.slow
+async def test_the_first_refresh_of_a_chart_shows_a_merge_that_no_link_reveals(tmp_path, monkeypatch, frozen_time):
+    async with hospital_in(tmp_path, monkeypatch, rules=4, leases={"trust_s": 1}) as hospital:
+        hospital.has("ann", "twin")
+        pids = [await hospital.place.running.directory.pid(name) for name in ("ann", "twin")]
+        await until_copied(hospital.place)
+        assert ids(await hospital.pulses("ann")) == ["pulse-ann"]
+        await hospital.registry.decide(*pids, is_merged=True)
+        await until_copied(hospital.place)
+        assert {*ids(await hospital.pulses("ann"))} == {"pulse-ann", "pulse-twin"}
 
 
 @pytest.mark.slow
