@@ -10,7 +10,7 @@ from typing import Any
 from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.health.fhir.compartments import class_of, further_classes
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
-from p2pledger.health.fhir.inheritance import VISITS, identifiers_of, links_in
+from p2pledger.health.fhir.inheritance import VISITS, identifiers_of, links_in, passes_labels
 from p2pledger.health.fhir.kept_marks import as_former, transfer_marks
 from p2pledger.health.fhir.origins import author_references, visit_references
 from p2pledger.health.fhir.resources import listed, objects_in
@@ -41,7 +41,7 @@ class Restricted:
 def may_lift_restriction(stored: Resource, new: Resource) -> bool:
     """Return whether an update changes anything by which a restriction could cover the record or its parts."""
     has_moved = _changes_visit(stored, new) or _drops_author(stored, new) or _months(stored) != _months(new)
-    has_moved = has_moved or (is_cancelled_visit(new) and bool(_dropped_numbers(stored, new)))
+    has_moved = has_moved or _drops_name(stored, new)
     return has_moved or _changes_class(stored, new) or any(_dropped_links(stored, new, name) for name in _links(stored))
 
 
@@ -58,9 +58,9 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
     _keep_tags(new, codes)
     if restricted.by_class and _changes_class(stored, new) and (kept := listed(stored, "category")):
         new["category"] = [*kept, *(one for one in listed(new, "category") if one not in kept)]  # The first counts.
-    if restricted.by_visit and is_cancelled_visit(new):  # By its number, it is recognised if it is filed again.
-        keep_numbers(stored, new)
     if restricted.by_visit or restricted.by_record or VISIT in codes:
+        if _drops_name(stored, new):  # Its parts may name it by that number, and a visit may be filed again under it.
+            keep_numbers(stored, new)
         for name in _links(stored):
             if isinstance(stored.get(name), list):
                 keep_values(new, name, _dropped_links(stored, new, name))
@@ -84,6 +84,11 @@ def keep_numbers(stored: Resource, new: dict[str, Any]) -> None:
         keep_values(new, "identifier", map(as_former, _dropped_numbers(stored, new)))
     elif "identifier" in stored and not new.get("identifier"):
         new["identifier"] = stored["identifier"]
+
+
+def _drops_name(stored: Resource, new: Resource) -> bool:
+    """Return whether a record that others can belong to loses an identifier. Nothing belongs to a person or a place."""
+    return passes_labels(stored["resourceType"]) and bool(_dropped_numbers(stored, new))
 
 
 def _dropped_numbers(stored: Resource, new: Resource) -> list[Any]:

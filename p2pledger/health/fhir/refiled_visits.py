@@ -1,6 +1,7 @@
 """Recognise a visit that is filed again under a new id, so that it keeps the protection of the stored one.
 
 An admission system corrects a visit by cancelling it and sending it anew, in either order. Only its number stays.
+A late message can also file a visit again under a number that has been corrected since.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -16,10 +17,10 @@ from p2pledger.health.fhir.spans import Resource
 
 
 def visit_numbers(resource: Resource) -> set[str]:
-    """Return an Encounter's identifiers, apart from account numbers, which span visits. Other records have none."""
+    """Return an Encounter's present and former identifiers. Account numbers span visits, and are left out."""
     if resource["resourceType"] != "Encounter":
         return set()
-    found = listed(resource if is_cancelled_visit(resource) else without_marks(resource), "identifier")
+    found = listed(resource, "identifier")
     own = [one for one in found if all(code != "AN" for _, code in codings(listed(one, "type")))]
     return {*identifiers_of({"identifier": own})}
 
@@ -35,10 +36,11 @@ def keep_protection(new: dict[str, Any], replaced: Sequence[Resource], hidden: I
 
     A number that an unprotected visit still has is that of a series, and says nothing. Raises InvalidInput.
     """
+    numbers = visit_numbers(new)
+    holders = [one for one in replaced if not is_cancelled_visit(one) and numbers & visit_numbers(without_marks(one))]
 
     def protected(has_protection: Callable[[Resource], object]) -> list[Resource]:
-        is_series = any(not has_protection(one) and not is_cancelled_visit(one) for one in replaced)
-        return [] if is_series else [*filter(has_protection, replaced)]
+        return [*filter(has_protection, replaced)] if all(map(has_protection, holders)) else []
 
     for stored in protected(lambda one: marks({"meta": one.get("meta")}) or transfer_marks(one)):
         keep_security_labels(stored, new)

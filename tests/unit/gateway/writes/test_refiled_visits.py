@@ -9,6 +9,8 @@ import httpx2
 import pytest
 
 from p2pledger.gateway.upstream.notices import IN_DOUBT
+from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
+from p2pledger.health.fhir.kept_marks import as_former
 from p2pledger.health.fhir.refiled_visits import keep_protection, may_replace
 from tests.unit.gateway.disclosure.test_upstream_consents import to
 from tests.unit.gateway.labels.test_belonging import number, record, restrict, restrict_upstream, shown
@@ -58,6 +60,65 @@ async def test_in_a_vault(tmp_path: Path) -> None:
         await vault.take(*VISITS, record("Flag/unclear", encounter={"display": "Ward 7"}))
         restrict(vault, "Encounter/hidden")
         await refile_and_check(partial(vault.ask, who="feed", scope="system/*.cu"), partial(vault.ask, "GET"))
+
+
+def by_number(name: str) -> dict[str, Any]:
+    return {"identifier": number(name)}
+
+
+NAMED_BY_NUMBER = [
+    *VISITS,
+    record("Observation/result", encounter=by_number("hidden")),
+    visit("ward", partOf=by_number("hidden")),
+    record("Observation/on-ward", encounter=to("Encounter/ward")),
+    record("ServiceRequest/order", identifier=[number("order")], encounter=to("Encounter/hidden")),
+    record("Observation/ordered", basedOn=[by_number("order")]),
+]
+
+
+async def renumber_and_check(write: Ask, read: Ask) -> None:
+    """Correct the numbers of the visits and of an order. Then late messages file each visit under its old number."""
+    everything = partial(read, "Patient/ann/$everything?_type=Encounter,Observation")
+    for one in (*VISITS, NAMED_BY_NUMBER[-2]):
+        kind, body = one["resourceType"], one | {"identifier": [number(f"new-{one['id']}")]}
+        first = await write("PUT", f"{kind}/{one['id']}", body)
+        again = await write("PUT", f"{kind}?identifier=urn:visit|new-{one['id']}", body)
+        assert (first.status_code, first.headers["etag"]) == (200, again.headers["etag"])
+    answer = await everything()
+    assert shown(answer) == {"ordinary"} and IN_DOUBT not in answer.text
+    assert (await write("PUT", "Encounter/ward", visit("ward", partOf=to("Encounter/ordinary")))).is_success
+    for one in VISITS:
+        body = {name: value for name, value in one.items() if name not in ("id", "meta")}
+        late = await write("PUT", f"Encounter?identifier=urn:visit|{one['id']}", body)
+        assert late.status_code == 201
+    answer = await everything()
+    assert shown(answer) == {"ordinary", late.headers["location"].split("Encounter/")[1].split("/")[0]}
+    assert IN_DOUBT in answer.text
+
+
+@pytest.mark.slow
+async def test_a_corrected_number_on_a_fhir_server(tmp_path: Path) -> None:
+    async with place_in(tmp_path, rules=4) as place:
+        place.patient("ann")
+        place.consent("ann")
+        fill(place, *NAMED_BY_NUMBER)
+        restrict_upstream(place, "ann", "encounter", "Encounter/hidden")
+        await renumber_and_check(partial(send, place, **program(place)), place.get)
+
+
+@pytest.mark.slow
+async def test_a_corrected_number_in_a_vault(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as vault:
+        vault.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        await vault.take(*NAMED_BY_NUMBER)
+        restrict(vault, "Encounter/hidden")
+        await renumber_and_check(partial(vault.ask, who="feed", scope="system/*.cu"), partial(vault.ask, "GET"))
+
+
+def test_a_former_number_makes_no_series() -> None:
+    hidden, new = visit("1", id="first"), visit("1")
+    keep_protection(new, [hidden, visit("2", identifier=[number("2"), as_former(number("1"))])], [hidden])
+    assert corrections_of(new) == [VISIT]
 
 
 def test_a_number_that_spans_visits_passes_on_nothing() -> None:
