@@ -290,7 +290,7 @@ def _require_access(answers: Sequence[SourceAnswer]) -> None:
     own, *others = answers
     if own.fault is None:
         return
-    if own.has_failed and own.fault.status < 429:
+    if own.has_failed and own.fault.status < 429 and own.fault is not NOT_FOUND:  # A 404 is about our own server.
         raise RequestError(own.fault)
     if not any(one.page for one in others):
         # The status stays as it is, because applications offer to break the glass when they get a 403.

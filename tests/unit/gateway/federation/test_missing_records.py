@@ -136,11 +136,12 @@ def test_the_patient_herself_gets_a_page_of_it_too(monkeypatch):
     assert (answer.status, len(answer.shown), '"total"' in answer.text) == (200, 6, False)
 
 
-def test_a_type_for_which_a_partners_server_answers_404_is_said_to_be_missing(monkeypatch):
+@pytest.mark.parametrize("site", [OURS, THEIRS])
+def test_a_type_for_which_one_server_answers_404_is_said_to_be_missing(monkeypatch, site):
     get = client.get_with_headers
 
     async def misrouted(http, url, *more):
-        path = addresses.upstream(THEIRS) + "/AllergyIntolerance"
+        path = addresses.upstream(site) + "/AllergyIntolerance"
         return await get(http, path + "/none" if url.startswith(path) else url, *more)
 
     monkeypatch.setattr(client, "get_with_headers", misrouted)
@@ -148,7 +149,7 @@ def test_a_type_for_which_a_partners_server_answers_404_is_said_to_be_missing(mo
     for one in exchanges(
         Settings("merged", "basic-normal"), (ours, theirs), Ask(DOCTOR, ALLERGIES), Ask(EMERGENCY, ALLERGIES)
     ):
-        assert (one.shown, "may be missing" in one.text) == ([ours], True)
+        assert (one.shown, "may be missing" in one.text) == ([theirs if site == OURS else ours], True)
 
 
 @pytest.mark.parametrize("mode", ["merged", "mixed"])
