@@ -60,6 +60,9 @@ async def check_last_backup(home: Home, _ledger: LedgerClient | None, now_ms: in
     try:
         if home.config.backup.to:
             _check_schedule(health, home, now_ms)
+            for path in await trio.to_thread.run_sync(_missing_files, home, abandon_on_cancel=True):
+                remedy = "mount that folder again. If the file is lost, run 'p2pledger member backup'"
+                health.note(f"its newest backup needs {path}, which cannot be found from here", remedy)
         last = read_last_backup(home.layout) or _unrecorded_backup(home)
         lacking = [] if last is None else keys_lacking(last.keys, home.layout.root)
     except (P2PLedgerError, OSError) as error:
@@ -125,6 +128,16 @@ def _check_schedule(health: Checkup, home: Home, now_ms: int) -> None:
         health.fail("the nightly backup has not been made for more than two days", remedy)
     elif not sets:
         health.note("its first backup has not been made yet", "run 'p2pledger member backup', or wait a night")
+
+
+def _missing_files(home: Home) -> list[Path]:
+    """Return the newest vault backup's file, and the copy of its key, if they are not where they were written."""
+    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
+    if not sets:
+        return []
+    folders = Backups(home.layout.vault_backups).key_folders()
+    keys = [folder / sets[-1].set_id.hex() for folder in folders]
+    return [path for path in (sets[-1].path, *keys) if not path.is_file()]
 
 
 def _unrecorded_backup(home: Home) -> LastBackup | None:

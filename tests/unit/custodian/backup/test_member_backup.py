@@ -333,6 +333,22 @@ def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
     assert is_uncompared(tables_of(Home.load(tmp_path / "older", {})))
 
 
+def test_doctor_says_when_the_nightly_backup_or_its_keys_are_out_of_reach(home, tmp_path):
+    backups, keys, root = tmp_path / "backups", tmp_path / "keys", home.layout.root
+    back_up(home, backups, "--keys", keys)
+    with (root / "config.toml").open("a") as config:
+        config.write(f'\n[backup]\nto = "{backups}"\n')
+
+    def notes():
+        return [one.reason for one in trio.run(check_last_backup, Home.load(root, {}), None, 0).remarks]
+
+    assert notes() == []
+    for folder in backups, keys:
+        away = folder.rename(tmp_path / "away")
+        assert [str(folder) in one for one in notes()] == [True]
+        away.rename(folder)
+
+
 def test_doctor_fails_until_the_keys_have_left_the_backup_folder(home, tmp_path):
     def faults():
         return len(trio.run(check_backup_keys, home, None, 0).findings)
