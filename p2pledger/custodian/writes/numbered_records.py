@@ -17,7 +17,7 @@ from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import last_versions
-from p2pledger.records.wire.custodian_wire import LOST_CANDIDATE, FindNumbered, FindUnretracted, TakenRecord, TakenReply
+from p2pledger.records.wire.custodian_wire import FindNumbered, FindUnretracted, TakenRecord, TakenReply
 
 _ELEMENTS = ("identifier", "masterIdentifier", *STATUS_ELEMENTS)
 
@@ -42,7 +42,7 @@ def _matches(vault: Vault, elements: SearchableElements, pid: bytes, request: Fi
     ]
     opened = elements.of([one.ref for one in records], _ELEMENTS)
     if len(opened) < len(records):
-        raise Unavailable(f"{LOST_CANDIDATE}: run 'p2pledger vault repair'")
+        raise Unavailable("a record that the condition could match is lost or damaged: run 'p2pledger vault repair'")
     numbers = {ref: {name: json.loads(one[name]) for name in _ELEMENTS if name in one} for ref, one in opened.items()}
     numbers = {ref: {**without_marks({"resourceType": kind, **one})} for ref, one in numbers.items()}
     if isinstance(request, FindUnretracted):

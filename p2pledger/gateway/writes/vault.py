@@ -62,7 +62,6 @@ from p2pledger.gateway.writes.stored import (
 from p2pledger.gateway.writes.transaction_entries import write_request
 from p2pledger.gateway.writes.vault_conditions import NOT_UPDATABLE, OLD_CUSTODIAN, VaultConditions, merged_patient
 from p2pledger.gateway.writes.vault_files import VaultUpload, fingerprint
-from p2pledger.gateway.writes.vault_references import VaultReferences
 from p2pledger.health.fhir.editing import edited
 from p2pledger.health.fhir.filing import is_retracted
 from p2pledger.health.fhir.identity import is_globally_unique
@@ -253,7 +252,6 @@ class VaultWriter:
                 return Stored(plain.identifier, plain.match, is_new=False, chart=query.chart)
             if not await self.versions.is_supported():
                 raise RequestError(_NO_VERSIONS)
-            (plain,) = await self._references(query).resolved([plain])
             update = await self._check_update(query, plain)
             conditions.found.clear()  # The update is logged.
             stored = await self._revise(query, update)
@@ -268,9 +266,6 @@ class VaultWriter:
                 yield conditions
             finally:
                 await conditions.log_unwritten()
-
-    def _references(self, query: RecordQuery) -> VaultReferences:
-        return VaultReferences(self.directory, query, [self.base] if self.base else [])
 
     async def _check_update(self, query: RecordQuery, request: WriteRequest) -> _Update:
         """Check an update or a patch. Anybody but a source must have read the record's latest version."""
@@ -372,9 +367,8 @@ class VaultWriter:
             raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error
 
     async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
-        """Create one record. Its id follows from `data` as it was sent, even if a retry can resolve more references."""
-        (request,) = await self._references(query).resolved([WriteRequest("POST", resource_type, data=data)])
-        (((_, identifier), tag),) = (await self._ingest(query, {0: _Entry.of(request)}, data)).items()
+        entry = _Entry.of(WriteRequest("POST", resource_type, data=data))
+        (((_, identifier), tag),) = (await self._ingest(query, {0: entry}, data)).items()
         return Stored(identifier, tag)
 
     async def transact(self, query: RecordQuery, data: bytes, files: Files = NO_FILES) -> Sequence[Mapping[str, str]]:
@@ -406,9 +400,7 @@ class VaultWriter:
             requests = [one if one.condition is None else (await conditions.resolve(one))[0] for one in requests]
             names = {at: f"{one.resource_type}/{one.identifier}" for at, one in enumerate(requests) if one.identifier}
             targets = {requests[at].full_url: name for at, name in names.items() if requests[at].full_url}
-            missing = {at: with_targets(one, targets) for at, one in enumerate(requests) if at not in names}
-            resolved = await self._references(query).resolved([*missing.values()])
-            new = dict(zip(missing, map(_Entry.of, resolved), strict=True))
+            new = {at: _Entry.of(with_targets(one, targets)) for at, one in enumerate(requests) if at not in names}
             if new:
                 names |= zip(new, map("/".join, await self._ingest(query, new, data, files)), strict=True)
         return [

@@ -70,7 +70,7 @@ class VaultConditions:
     _patients: dict[str, str | None] = field(default_factory=dict)
 
     async def with_patient(self, request: WriteRequest) -> WriteRequest:
-        """Resolve `Patient?identifier=…` in a record. `vault_references` resolves the other types."""
+        """Resolve `Patient?identifier=…` in a record. A vault stores any other conditional reference as it stands."""
         if request.method == "PATCH" or b"Patient?" not in request.data:
             return request
         targets = dict[str, str]()

@@ -142,8 +142,6 @@ TOO_FEW_COPIES = "copies are durable"
 """The words by which a gateway recognises that a write is unavailable because of the replicas."""
 CANNOT_LABEL = "the label tables or the labelling program cannot be used"
 """Likewise, because of the label files."""
-LOST_CANDIDATE = "a record that the condition could match is lost or damaged"
-"""The words by which a gateway recognises that a search by identifier will fail until the vault is repaired."""
 LOST_SINCE = "these records are on the chain but not in the vault: run 'vault repair --restore'"
 """The detail of E_DUP for a repeated write whose records the vault has lost."""
 

@@ -1,14 +1,13 @@
-"""A result that names its visit by a condition is found by that visit, or the search says that it may be missing."""
+"""A result that names its visit by a condition inherits its labels, and a chain says that it may be missing."""
 
 import pytest
 
 from p2pledger.gateway.operations.joins import UNRESOLVED_SKIPPED
 from p2pledger.records.version_history import last_versions
 from tests.support.health.world import PID
-from tests.unit.gateway.place import ids
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.vaults import finding, vault_place
-from tests.unit.gateway.writes.test_everyday_writes import numbered, responses, to
+from tests.unit.gateway.writes.test_everyday_writes import numbered, to
 from tests.unit.gateway.writes.test_overlay_write import ANN, bundle
 
 pytestmark = pytest.mark.slow
@@ -25,22 +24,6 @@ async def place(tmp_path):
     async with vault_place(tmp_path, sample=False) as place:
         place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
         yield place
-
-
-async def test_a_visit_is_resolved_in_a_transaction_a_create_and_an_update(place):
-    await place.take(finding("k"), VISIT | {"id": "cancelled", "status": "entered-in-error"})
-    sent = bundle(("POST", "Observation", finding("x", "first", **IN_VISIT)), ("POST", "Encounter", VISIT))
-    del sent["entry"][1]["fullUrl"]
-    (_, first), (_, visit) = responses(await place.ask("POST", "", sent, **FEED))
-    result = numbered("Observation", "7", **IN_VISIT, **ANN)
-    second, again = [await place.ask("PUT", "Observation?identifier=7", result, **FEED) for _ in range(2)]
-    assert (second.status_code, again.status_code, second.headers["etag"]) == (201, 200, again.headers["etag"])
-    assert second.json()["encounter"] == IN_VISIT["encounter"]
-    assert (await place.ask("PUT", "Observation/k", finding("k", **IN_VISIT), **FEED)).status_code == 200
-    for path in (CHAIN, f"Observation?patient=ann&encounter={visit}"):
-        found = await place.ask("GET", path)
-        assert {*ids(found)} == {first.partition("/")[2], second.json()["id"], "k"}
-        assert UNRESOLVED_SKIPPED not in found.text
 
 
 async def test_a_result_that_comes_before_its_visit_is_stored_once_and_said_to_be_missing(place):
@@ -91,10 +74,9 @@ async def test_a_result_inherits_from_a_visit_with_any_urn(place):
     assert labelled_results(place) == [True] * 4
 
 
-async def test_a_lost_visit_stops_only_the_results_that_would_lose_their_label(place):
+async def test_a_lost_visit_stops_no_result(place):
     await place.take(WITH_SYSTEM | HIV | {"id": "stay"}, numbered("Encounter", "W", id="lost", **ANN))
     vault = place.hospital.ward.vault
     vault.store.delete(next(one.object for _, one in last_versions(vault.chart(PID)) if one.fhir_id == "lost"))
-    links = BY_SYSTEM, IN_VISIT, {"encounter": to("Encounter?identifier=V,X")}
-    answers = [await place.ask("POST", "Observation", finding("x", **one), **FEED) for one in links]
-    assert ([one.status_code for one in answers], labelled_results(place)) == ([201, 201, 503], [True, True])
+    answers = [await place.ask("POST", "Observation", finding("x", **one), **FEED) for one in (BY_SYSTEM, IN_VISIT)]
+    assert ([one.status_code for one in answers], labelled_results(place)) == ([201, 201], [True, True])
