@@ -37,13 +37,13 @@ from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.gateway.writes.overlay_directory import SHARED_THINGS
 from p2pledger.gateway.writes.overlay_patients import PatientWriter
 from p2pledger.gateway.writes.own_condition import not_met, require_met, stated_by
+from p2pledger.gateway.writes.sent_ids import SentId
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
     VERSION_CONFLICT,
     WriteRequest,
     meta_version,
     parse_resource,
-    require_id_of_match,
 )
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords, has_numbers
 from p2pledger.health.fhir.editing import editable
@@ -296,6 +296,7 @@ class Conditions:
         kind, parameters = self._condition(request)
         has_body, is_create = request.method in ("POST", "PUT"), request.method == "POST"
         item = parse_resource(request.data, kind) if has_body else None
+        sent_id = SentId(self.records.locator.hints, item, parameters)
         targets = {name: self._targets.get(name) for name in self._temporary_ids(request)}
         if None in targets.values():  # Nothing refers to a record that is yet to be created.
             found = None
@@ -309,11 +310,12 @@ class Conditions:
                 raise RequestError(NO_SCOPE)
             if request.match is not None:
                 raise RequestError(VERSION_CONFLICT)
+            sent_id.note_replaced()
             return replace(request, method="POST")
         identifier, version = str(found.resource.get("id")), meta_version(found)
         if is_create:
             return replace(request, identifier=identifier, match=version and f'W/"{version}"')
-        require_id_of_match(self.query, item, identifier)
+        await sent_id.require_that_of(identifier)
         data = request.data if item is None else msgspec.json.encode({**editable(item), "id": identifier})
         request = replace(request, identifier=identifier, data=data)
         if not self.query.is_source:

@@ -19,7 +19,6 @@ Method: TypeAlias = Literal["POST", "PUT", "PATCH", "DELETE"]
 RESOURCE_BYTES_MAX = 16 * 1024 * 1024
 ETAG = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
 MALFORMED = Fault(400, "invalid", "The body is not a resource with the type and id that the URL names.")
-OTHER_ID = Fault(400, "invalid", "The record that meets the condition has another id. Leave 'id' out of the body.")
 BAD_REFERENCE = Fault(422, "not-found", "The record refers to something that does not exist or that you may not see.")
 ONLY_A_NUMBER = Fault(
     422, "invalid", "The record names its patient only by an identifier. Add a reference to her Patient resource."
@@ -114,15 +113,6 @@ def parse_resource(data: bytes, resource_type: str) -> ExtractedResource:
     if len(found) != 1 or not isinstance(found[0], ExtractedResource) or found[0].resource_type != resource_type:
         raise RequestError(MALFORMED)
     return found[0]
-
-
-def require_id_of_match(query: RecordQuery, item: ExtractedResource | None, identifier: str) -> None:
-    """Refuse a conditional update that states another id than its match has.
-
-    A source may keep sending its own id, which was replaced when the same request created the record.
-    """
-    if item is not None and item.resource.get("id", identifier) != identifier and not query.is_source:
-        raise RequestError(OTHER_ID)
 
 
 def is_outdated(version: str, match: str | None, item: ExtractedResource | None) -> bool:

@@ -31,13 +31,8 @@ from p2pledger.gateway.writes.conditions import (
     with_targets,
 )
 from p2pledger.gateway.writes.own_condition import not_met, require_met
-from p2pledger.gateway.writes.stored import (
-    VERSION_CONFLICT,
-    WriteRequest,
-    meta_version,
-    parse_resource,
-    require_id_of_match,
-)
+from p2pledger.gateway.writes.sent_ids import SentId
+from p2pledger.gateway.writes.stored import VERSION_CONFLICT, WriteRequest, meta_version, parse_resource
 from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.subjects import subjects_of
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
@@ -95,15 +90,17 @@ class VaultConditions:
         patient = owners.pop()
         if item is not None:
             require_met(item.resource, numbers)
+        sent_id = SentId(self.records.locator.hints, item, parameters)
         if (match := await self._match(kind, numbers, patient)) is None:
             request = self._as_create(request)
             if self.query.is_source and self.query.caller.patient is None and len(numbers) == len(parameters):
                 await self._require_in_no_chart(kind, [value for _, value in numbers])
+            sent_id.note_replaced()
             return request, patient
         identifier, tag, owner = match
         if request.method == "POST":
             return replace(request, identifier=identifier, match=tag), owner
-        require_id_of_match(self.query, item, identifier)
+        await sent_id.require_that_of(identifier)
         data = request.data if item is None else edited({**editable(item), "id": identifier}).data
         is_stated = request.match is not None or (item is not None and meta_version(item) is not None)
         request = replace(request, identifier=identifier, data=data, match=request.match if is_stated else tag)

@@ -56,9 +56,9 @@ async def test_a_source_files_and_corrects_records_in_a_closed_chart_and_each_wr
 async def test_a_source_repeats_and_corrects_a_conditional_update_that_has_its_own_id(place):
     place.patient("ann")
     feed, result = program(place), numbered("Observation", "7", id="own", status="final", **ANN)
-    bodies = result, result, result | {"status": "corrected"}
+    bodies = result, result, result | {"status": "corrected"}, result | {"id": "other"}
     answers = [await send(place, "PUT", "Observation?identifier=7", one, **feed) for one in bodies]
-    assert [one.status_code for one in answers] == [201, 200, 200]
+    assert [one.status_code for one in answers] == [201, 200, 200, 400]
     results = [one.resource for (kind, _), one in place.behind.records.items() if kind == "Observation"]
     assert [one["status"] for one in results] == ["corrected"]
 
@@ -71,9 +71,9 @@ async def test_a_source_does_so_in_a_vault_too(tmp_path):
             numbered("Observation", "7", id="own", status="final", **ANN),
             {"who": "feed", "scope": "system/*.cu"},
         )
-        bodies = result, result, result | {"status": "corrected"}
+        bodies = result, result, result | {"status": "corrected"}, result | {"id": "other"}
         answers = [await place.ask("PUT", "Observation?identifier=7", one, **feed) for one in bodies]
-        assert [one.status_code for one in answers] == [201, 200, 200]
+        assert [one.status_code for one in answers] == [201, 200, 200, 400]
         found = await place.ask("GET", "Observation?patient=ann&identifier=7")
         assert [one["resource"]["status"] for one in found.json()["entry"]] == ["corrected"]
 
