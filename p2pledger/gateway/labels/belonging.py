@@ -6,6 +6,7 @@ The requests go through the answer's `Fetcher`, so whatever the labels need too 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from p2pledger.gateway.labels.fetcher import Fetcher, Wanted
 from p2pledger.gateway.labels.found import Key, key_of
@@ -36,6 +37,15 @@ class _Need(Value, frozen=True):
     """Whether nothing but the visit of what is found matters."""
 
 
+class _Step(NamedTuple):
+    """A record whose links are to be followed."""
+
+    place: int
+    only_visits: bool
+    needs_members: bool
+    """False for a report that was found by way of one of its results. If all of them are hidden, so is that one."""
+
+
 class BelongingLookup:
     """One walk from some records to all that they may belong to."""
 
@@ -51,24 +61,35 @@ class BelongingLookup:
 
     async def surroundings(self) -> Surroundings:
         """Look the records up, in one batch for each type and step."""
-        followed, waiting = set[tuple[int, bool]](), {(x, self.only_visits) for x in range(len(self._items))}
+        followed, waiting = set[_Step](), {_Step(x, self.only_visits, True) for x in range(len(self._items))}
         while waiting:
             followed |= waiting
             needs = [need for one in sorted(waiting) for need in self._needs(*one)]
             await self._fetch(needs)
-            waiting = {(self._add(item), need.is_for_visit) for need in needs for item in self._found(need)} - followed
+            waiting = {self._step(need, item) for need in needs for item in self._found(need)} - followed
         latest = ((place, self._current.get(key_of(item), place)) for place, item in enumerate(self._items))
         ties = [item.derived(RecordTies.of) for item in self._items]
         graph = ChartGraph(ties, {x: y for x, y in latest if x != y})
         if self._without_visit:
-            self._incomplete.update(x for x in range(len(ties)) if self._without_visit.intersection(graph.orders(x)))
+            self._incomplete.update(x for x in range(len(ties)) if self._lacks_visit(graph, x))
         if self._incomplete:  # A source passes on only visits, and any failed lookup could have led to one.
             self._incomplete.update(x for x in range(len(ties)) if graph.sources(x))
         return Surroundings(graph, frozenset(self._incomplete))
 
-    def _needs(self, place: int, only_visits: bool) -> Iterator[_Need]:
+    def _lacks_visit(self, graph: ChartGraph, place: int) -> bool:
+        """Return whether a lookup has failed for a record whose visit counts for this one."""
+        return any(self._without_visit.intersection((x, *graph.orders(x))) for x in (place, *graph.members(place)))
+
+    def _step(self, need: _Need, found: ExtractedResource) -> _Step:
+        is_by_result = need.link is None and self._items[need.place].resource_type == "Observation"
+        return _Step(self._add(found), need.is_for_visit, not is_by_result)
+
+    def _needs(self, place: int, only_visits: bool, needs_members: bool) -> Iterator[_Need]:
         record = self._items[place].derived(RecordTies.of)
-        for link in record.targets(Tie.VISIT) if self.only_visits else record.targets(Tie.VISIT, Tie.ORDER):
+        to_visits = record.targets(Tie.VISIT) if self.only_visits else record.targets(Tie.VISIT, Tie.ORDER)
+        if needs_members and self._hidden.encounters:
+            to_visits += record.targets(Tie.MEMBER)
+        for link in to_visits:
             yield from (_Need(place, kind, link, is_for_visit=True) for kind in types_of(link))
         if only_visits or record.kind == "Patient":
             return

@@ -17,11 +17,12 @@ from p2pledger.health.fhir.compartments import ResourceClass, further_classes
 from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
 from p2pledger.health.fhir.inheritance import Link, RecordLinks, links, links_in, spread_to_heirs, steps_from_referrer
 from p2pledger.health.fhir.origins import UNKNOWN, visit_references
+from p2pledger.health.fhir.resources import listed
 from p2pledger.health.fhir.spans import ExtractedResource
-from p2pledger.health.fhir.ties import LETTERS, LISTED_PARTS, Tie, origin_ties
+from p2pledger.health.fhir.ties import LETTERS, LISTED_PARTS, MEMBERS, Tie, origin_ties
 
 M = TypeVar("M")
-_IN_PLACE_OF_VISIT = (Tie.ORDER, Tie.SOURCE)
+_IN_PLACE_OF_VISIT = (Tie.ORDER, Tie.SOURCE, Tie.MEMBER)
 _DESCRIBING = {"Provenance": "target", "DocumentManifest": "content", "AppointmentResponse": "appointment"}
 """The types that only describe other records, each with the element that names those."""
 
@@ -48,7 +49,7 @@ class RecordTies:
         named = (x for one in visit_references(resource) for x in [*links_in(one, "")] or [Link(None, UNKNOWN)])
         visits = [(Tie.VISIT, Link("Encounter", one.name)) for one in named if one.kind in (None, "Encounter")]
         others = [one for link in item.derived(links) for one in _ties(item, link)]
-        others += origin_ties(kind, item.derived(links))
+        others += (*origin_ties(kind, item.derived(links)), *_members(item))
         found = dict.fromkeys((*visits, *(one for one in others if not visits or one[0] not in _IN_PLACE_OF_VISIT)))
         is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
         names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
@@ -68,6 +69,14 @@ def _ties(item: ExtractedResource, link: Link) -> Iterator[tuple[Tie, Link]]:
         yield Tie.SUBJECT, link
     elif link.kind != "Encounter":
         yield Tie.USE, link
+
+
+def _members(item: ExtractedResource) -> Iterator[tuple[Tie, Link]]:
+    """Yield the results of a report or panel. One that is contained, or given only in words, gets the name UNKNOWN."""
+    element = MEMBERS.get(item.resource_type)
+    for one in listed(item.resource, element) if element else ():
+        found = [*links_in(one, "")] if isinstance(one, dict) else []
+        yield from ((Tie.MEMBER, Link(x.kind or "Observation", x.name)) for x in found or [Link(None, UNKNOWN)])
 
 
 def _is_submission_set(item: ExtractedResource) -> bool:
@@ -127,9 +136,16 @@ class ChartGraph:
 
     def orders(self, place: int) -> list[int]:
         """Return the records whose visit counts for one that names none: its orders, their orders, and so on."""
+        return self._reached(place, Tie.ORDER)
+
+    def members(self, place: int) -> list[int]:
+        """Return the results of a report or panel that names no visit, and those of its panels."""
+        return self._reached(place, Tie.MEMBER)
+
+    def _reached(self, place: int, tie: Tie) -> list[int]:
         reached = [place]
         for one in reached:  # The list grows while we go through it.
-            for link in self.records[one].targets(Tie.ORDER):
+            for link in self.records[one].targets(tie):
                 reached += (target for target in self._resolve(link) if target not in reached)
         return reached[1:]
 
@@ -150,7 +166,11 @@ class ChartGraph:
         marks = [set() if self.records[one].kind == "Encounter" else set(by_name(one)) for one in places]
         independent = {*places}.difference(*parts.values())
         _spread(marks, parts, followers, independent)
-        new = [(place, by_visit(one)) for place in places for one in (place, *self.orders(place))]
+        of_visits = [by_visit(place).union(*map(by_visit, self.orders(place))) for place in places]
+        new = [*enumerate(self._with_members(of_visits))]
+        # A report that is hidden only by its results does not pass the exclusion of one of them on to the others.
+        own = {place: self.members(place) for place, found in new if found and not of_visits[place]}
+        parts = {whole: [x for x in some if x not in own.get(whole, ())] for whole, some in parts.items()}
         visits = {mark for _, found in new for mark in found}
         independent.update(x for x in places if self.records[x].targets(Tie.VISIT))
         while new:
@@ -158,6 +178,19 @@ class ChartGraph:
                 marks[place] |= found
             _spread(marks, parts, followers, independent)
             new = [(place, found) for source, place in sourced if (found := (marks[source] & visits) - marks[place])]
+        return marks
+
+    def _with_members(self, own: Sequence[set[M]]) -> list[set[M]]:
+        """Return each record's exclusions. A report or panel gains those of its results, if each of them has any."""
+        named = ((place, record.targets(Tie.MEMBER)) for place, record in enumerate(self.records))
+        members = {place: [*map(self._resolve, some)] for place, some in named if some}
+        marks, has_changed = [*own], True
+        while has_changed:  # A report can consist of panels.
+            has_changed = False
+            for place, some in members.items():
+                found = [{mark for one in targets for mark in marks[one]} for targets in some]
+                if all(found) and not all(one <= marks[place] for one in found):
+                    marks[place], has_changed = marks[place].union(*found), True
         return marks
 
     def _edges(self) -> tuple[Mapping[int, list[int]], Mapping[int, list[int]], set[tuple[int, int]]]:
@@ -177,12 +210,12 @@ class ChartGraph:
                 if tie in stemming and target != place:
                     stemming[tie].add((target, place))
         # A hidden report's result must not stay visible because it was computed from a visible one.
-        listed = {one for some in parts.values() for one in some}
-        listed.update(earlier for earlier, current in self._current.items() if current in listed)
-        unlisted = ((x, y) for x, y in stemming[Tie.WHOLE] if y not in listed)
+        in_lists = {one for some in parts.values() for one in some}
+        in_lists.update(earlier for earlier, current in self._current.items() if current in in_lists)
+        unlisted = ((x, y) for x, y in stemming[Tie.WHOLE] if y not in in_lists)
         for whole, part in [(x, y) for x, y in unlisted if x not in parts.get(self._current.get(y, y), ())]:
             parts[whole].append(part)
-        sourced = {(x, y) for x, y in stemming[Tie.SOURCE] if y not in listed}
+        sourced = {(x, y) for x, y in stemming[Tie.SOURCE] if y not in in_lists}
         # A measurement that is merely taken from a report's study does not keep that study visible.
         owned = {x for whole, some in parts.items() for x in some if (x, whole) not in sourced}
         for source, place in sourced:

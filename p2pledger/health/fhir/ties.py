@@ -20,6 +20,8 @@ class Tie(Enum):
     """What takes it along into a hidden visit, if it names no visit and no record lists it as a part."""
     WHOLE = auto()
     """What it exists for unless a record lists it as a part, as a dose exists for its prescription."""
+    MEMBER = auto()
+    """One of the results of a report or panel that names no visit, and is hidden if the visits of them all are."""
     VERSION = auto()
     """The letter that it replaces, transforms, signs or adds to."""
     SUBJECT = auto()
@@ -98,6 +100,8 @@ LISTED_PARTS = {
     ("CarePlan", "Goal"): "goal",
 }
 """The elements that list parts which inherit no labels, by the types of the whole and of the part."""
+MEMBERS = {"DiagnosticReport": "result", "Observation": "hasMember"}
+"""The elements that list the results of a report or a panel."""
 TIED_TYPES = frozenset(part for _, part in LISTED_PARTS).union(*(row.targets for row in _ORIGINS))
 """The types to which the elements of those two tables refer."""
 
@@ -120,4 +124,5 @@ def tying_elements(kind: str) -> list[str]:
 
 def possible_ties(origin: str, other: str) -> set[Tie]:
     """Return the ways in which a record of the type `other` can stem from one of the type `origin`."""
-    return {tie for row in _ORIGINS_OF.get(other, ()) if origin in row.targets for tie in row.ties}
+    found = {tie for row in _ORIGINS_OF.get(other, ()) if origin in row.targets for tie in row.ties}
+    return found | {Tie.MEMBER} if origin == "Observation" and other in MEMBERS else found

@@ -16,6 +16,7 @@ from p2pledger.gateway.labels.fetcher import Fetcher
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
+from p2pledger.health.fhir.belonging import ChartGraph, RecordTies
 from p2pledger.health.fhir.editing import edited
 from p2pledger.primitives.errors import Code
 from p2pledger.records.consent_names import names_of
@@ -136,6 +137,9 @@ OF_THE_VISIT = [
     record("DocumentReference/summary", context={"related": [OLD]}),
     record("Communication/message", about=[{"identifier": number("19")}]),
     record("Task/coding", focus=OLD),
+    record("Observation/electrolytes", hasMember=[to("Observation/numbered"), to("Observation/stained")]),
+    record("DiagnosticReport/chemistry", result=[to("Observation/electrolytes")], specimen=[to("Specimen/serum")]),
+    record("Specimen/serum"),
     record("Specimen/swab", extension=[{"url": "urn:example:visit", "valueReference": OLD}]),
 ]
 OTHERS = [
@@ -147,6 +151,9 @@ OTHERS = [
     *map(record, ("Procedure/dressing", "DiagnosticReport/screening")),
     record("MedicationRequest/renewal", priorPrescription=TAMOXIFEN, basedOn=[to("CarePlan/aftercare")]),
     record("Observation/score", derivedFrom=[to("Observation/histology"), to("Observation/potassium")]),
+    record("DiagnosticReport/trend", result=[to("Observation/numbered"), to("Observation/potassium")]),
+    record("DiagnosticReport/review", encounter=TODAY, result=[to("Observation/numbered")]),
+    record("Observation/partly-in-words", hasMember=[to("Observation/numbered"), {"display": "Sodium"}]),
     record("Condition/asthma"),
     record("Condition/diabetes", category=[{"coding": [{"code": "problem-list-item"}]}]),
     record("Specimen/blood"),
@@ -281,7 +288,16 @@ async def test_a_result_is_withheld_if_the_order_behind_its_order_cannot_be_look
     await grant(place, permit(deny(**data("related", "Encounter/old"))))
     named = Fetcher.named
     with patch.object(Fetcher, "named", lambda self, key: None if key[1] == "stain" else named(self, key)):
-        assert shown(await place.get("Observation?patient=ann&_id=stained,clear")) == {"clear"}
+        assert shown(await place.get("Observation?patient=ann&_id=stained,electrolytes,clear")) == {"clear"}
+
+
+def test_a_report_hides_no_result_with_the_visit_of_another() -> None:
+    """The two visits may be hidden from different readers."""
+    results = [record("Observation/first", encounter=OLD), record("Observation/second", encounter=TODAY)]
+    report = record("DiagnosticReport/both", result=[to("Observation/first"), to("Observation/second")])
+    graph = ChartGraph([RecordTies.of(edited(one)) for one in (*results, report, *VISITS)], {})
+    marks = graph.hidden_with(lambda _: set[str](), lambda place: {*graph.visits(place)})
+    assert marks[:3] == [{"old"}, {"today"}, {"old", "today"}]
 
 
 async def test_a_vault_says_so_too_and_refuses_a_part_that_it_has_not_listed(tmp_path: Path) -> None:
