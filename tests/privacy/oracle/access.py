@@ -392,7 +392,7 @@ class Access(Labelling):
         if excluded is None or excluded.kind in ("person", "purpose"):
             return Verdict.of(_denies_all(restriction, caller, self.purpose(caller)))
         if restriction.chart == record.chart and excluded.kind in ("visit", "record"):
-            return self._is_hidden_with(excluded, record)
+            return max(self._is_hidden_with(excluded, record), self._is_of_hidden_visits(caller, record))
         if restriction.chart == record.chart:
             return self.selects(excluded, record, labels, is_exclusion=True)
         if excluded.kind == "year":  # The chain cannot tell which earlier records lasted into that year.
@@ -417,9 +417,22 @@ class Access(Labelling):
         # The manual leaves open what becomes of a part whose wholes are hidden by different restrictions.
         return max(own, min(by_wholes([excluded]), default=NO), min(EITHER, max(by_wholes(every), default=NO)))
 
+    def _is_of_hidden_visits(self, caller: Caller, record: Record) -> Verdict:
+        """A report can consist of results of several visits that separate restrictions hide from this reader."""
+        excluded = (one.excludes for one in self.restrictions(caller, record.chart) if one.chart == record.chart)
+        return self._is_of_visits([one for one in excluded if one and one.kind == "visit"], record)
+
     def _is_named_by(self, excluded: Selection, record: Record) -> Verdict:
-        orders = belonging.orders(record, self.state.current) if excluded.kind == "visit" else []
-        return max(self.selects(excluded, one, frozenset(), is_exclusion=True) for one in (record, *orders))
+        if excluded.kind == "visit":
+            return self._is_of_visits([excluded], record)
+        return self.selects(excluded, record, frozenset(), is_exclusion=True)
+
+    def _is_of_visits(self, visits: list[Selection], record: Record, within: tuple[Record, ...] = ()) -> Verdict:
+        """A record is of a visit that it or its order names. So is a report that consists of such results alone."""
+        naming = (record, *belonging.orders(record, self.state.current))
+        own = (self.selects(visit, one, frozenset(), is_exclusion=True) for visit in visits for one in naming)
+        results = [] if record in within else belonging.results(record, self.state.current)
+        return max([*own, min((self._is_of_visits(visits, one, (*within, record)) for one in results), default=NO)])
 
     def selects(self, some: Selection, record: Record, labels: frozenset[str], *, is_exclusion: bool) -> Verdict:
         """In case of doubt, an exclusion covers more and a permission covers less."""

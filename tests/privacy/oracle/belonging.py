@@ -48,6 +48,12 @@ def orders(record: Record, current: Mapping[str, Record]) -> list[Record]:
     return [] if record.targets("encounter") else _named(record, _ORDERS, current)
 
 
+def results(record: Record, current: Mapping[str, Record]) -> list[Record]:
+    """Return all that a report or panel consists of. One with a visit of its own, or an unknown result, is more."""
+    names = [] if record.targets("encounter") else record.targets(*_PARTS["Observation"])
+    return [current[one] for one in names] if all(one in current for one in names) else []
+
+
 def _named(record: Record, elements: Mapping[str, tuple[str, ...]], current: Mapping[str, Record]) -> list[Record]:
     found = ((one.element, current[one.target]) for one in record.links if one.target in current)
     return [target for element, target in found if element in elements.get(target.type, ())]

@@ -87,17 +87,20 @@ class _Chart:
         ward = self._add("Encounter", Link("partOf", hidden.name))
         self.of_a_ward = self._add("Observation", Link("encounter", ward.name))
         yield hidden, replace(hidden, links=())
-        for visit in (hidden, other):
-            self._treat(Link("encounter", visit.name))
+        results = [Link("result", self._treat(Link("encounter", visit.name)).name) for visit in (hidden, other)]
+        self._add("DiagnosticReport", *results)
 
-    def _treat(self, visit: Link) -> None:
-        """Add records that belong to a visit only by way of its prescription, operation or result."""
+    def _treat(self, visit: Link) -> Record:
+        """Add records that belong to a visit only by way of its prescription, operation or results. Return a result."""
         prescription = self._add("MedicationRequest", visit)
         self._add("MedicationAdministration", Link("request", prescription.name))
         self._add("MedicationDispense", Link("authorizingPrescription", prescription.name))
         operation = self._add("Procedure", visit, Link("report", self._add("DiagnosticReport").name))
         result = self._add("Observation", Link("partOf", operation.name))
         self._add("Observation", Link("derivedFrom", result.name))
+        member = self._add("Observation", visit)
+        self._add("DiagnosticReport", Link("result", self._add("Observation", Link("hasMember", member.name)).name))
+        return member
 
     def _author(self) -> Iterator[tuple[Record, Record]]:
         chart = self._name if self._stage.script.mode == "vault" else None
