@@ -67,7 +67,7 @@ class Corrections:
         """Return the records as they are to be stored, and tell `origins` of the changed ones."""
         consents = self.context.consents.get(self.pid, ())
         is_restricted = restricts_by_origin(consents)
-        if not is_restricted and not self.comparison.has_sensitive_visits:
+        if not is_restricted and not self.comparison.has_sensitive_visits and not self.context.merged.get(self.pid):
             return items
         handles, changed = RelatedClasses.at_custodian(self.context.custodian, self.pid), dict[int, ExtractedResource]()
         # These decrypt the chart, so they wait for the first record that needs them.
@@ -88,9 +88,10 @@ class Corrections:
         return LazySequence(lambda place: changed.get(place) or items[place], len(items))
 
     def _visits(self) -> dict[str, list[tuple[Stored, dict[str, Any]]]]:
-        """Return the chart's visits by their numbers."""
+        """Return the visits of the chart, and of those that it is merged with, by their numbers."""
         found = dict[str, list[tuple[Stored, dict[str, Any]]]]()
-        for held in last_versions(self.vault.chart(self.pid)):
+        pids = self.pid, *self.context.merged.get(self.pid, ())
+        for held in (one for pid in pids for one in last_versions(self.vault.chart(pid))):
             if held[1].resource_type == "Encounter" and not held[1].original:
                 for number in visit_numbers(visit := self._open(held)):
                     found.setdefault(number, []).append((held, visit))
@@ -100,9 +101,10 @@ class Corrections:
         self, item: ExtractedResource, replaced: Sequence[tuple[Stored, dict[str, Any]]], wholes: Wholes
     ) -> ExtractedResource | None:
         """Return a new visit with the protection of the stored ones that it may replace, or None if they have none."""
-        new = editable(item)
-        hidden = (one for held, one in replaced if wholes and restrictions_on(held, self.context, wholes).by_visit)
-        keep_protection(new, [one for _, one in replaced], hidden)
+        new, own = editable(item), [(held, one) for held, one in replaced if held[0].pid == self.pid]
+        hidden = (one for held, one in own if wholes and restrictions_on(held, self.context, wholes).by_visit)
+        keep_protection(new, [one for _, one in own], hidden)
+        keep_protection(new, [one for held, one in replaced if held[0].pid != self.pid], ())
         if new == editable(item):
             return None
         data = msgspec.json.encode(new)

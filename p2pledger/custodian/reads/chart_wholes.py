@@ -16,7 +16,7 @@ from msgspec import structs
 
 from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.health.consent.contracts import Consent
-from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part
+from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part, with_refiled_visits
 from p2pledger.health.fhir.compartments import RESULT_TYPES
 from p2pledger.health.fhir.editing import parsed
 from p2pledger.health.fhir.identity import is_globally_unique
@@ -137,6 +137,8 @@ class ChartWholes:
             handles[encounter_name(_OTHERS + name)] = handles.pop(encounter_name(name))
         handles |= dict.fromkeys((copies_name(f"{kind}/{name}") for kind, name in taken), b"")
         stored = [*own, *(_renamed(one, taken) for one in theirs)]
+        tied = with_refiled_visits([one.ties for one in stored])
+        stored = [replace(one, ties=ties) for one, ties in zip(stored, tied, strict=True)]
         found = _wholes(stored, Lineage([*manifests, *others]), handles, excluded)
         batches = {one.batch_id for one in manifests}
         certain = (ref for ref, wholes in found.items() if any(not one.is_in_doubt for one in wholes))

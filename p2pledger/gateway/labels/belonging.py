@@ -11,7 +11,7 @@ from typing import NamedTuple
 from p2pledger.gateway.labels.fetcher import Fetcher, Wanted
 from p2pledger.gateway.labels.found import Key, key_of
 from p2pledger.gateway.labels.referrers import ALL_REFERRERS, types_of
-from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_have_part
+from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_have_part, with_refiled_visits
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.ties import LETTERS, LISTED_PARTS, Tie
@@ -49,8 +49,14 @@ class _Step(NamedTuple):
 class BelongingLookup:
     """One walk from some records to all that they may belong to."""
 
-    def __init__(self, fetcher: Fetcher, items: Sequence[ExtractedResource], hidden: Whole) -> None:
-        """If nothing is `hidden`, only the visits are looked up, on which a permission depends."""
+    def __init__(
+        self, fetcher: Fetcher, items: Sequence[ExtractedResource], hidden: Whole, *, is_separated: bool = False
+    ) -> None:
+        """If nothing is `hidden`, only the visits are looked up, on which a permission depends.
+
+        `is_separated` says that a former duplicate hides it, whose visits may have been filed again in this chart.
+        """
+        self._follows_numbers = is_separated and bool(hidden.encounters)
         self._fetcher, self._items, self._hidden = fetcher, [*items], hidden
         self.only_visits = not hidden
         self._current = {key_of(x): place for place, x in enumerate(items) if x.around.get("type") == "searchset"}
@@ -69,6 +75,7 @@ class BelongingLookup:
             waiting = {self._step(need, item) for need in needs for item in self._found(need)} - followed
         latest = ((place, self._current.get(key_of(item), place)) for place, item in enumerate(self._items))
         ties = [item.derived(RecordTies.of) for item in self._items]
+        ties = with_refiled_visits(ties) if self._follows_numbers else ties
         graph = ChartGraph(ties, {x: y for x, y in latest if x != y})
         if self._without_visit:
             self._incomplete.update(x for x in range(len(ties)) if self._lacks_visit(graph, x))
@@ -78,7 +85,10 @@ class BelongingLookup:
 
     def _lacks_visit(self, graph: ChartGraph, place: int) -> bool:
         """Return whether a lookup has failed for a record whose visit counts for this one."""
-        return any(self._without_visit.intersection((x, *graph.orders(x))) for x in (place, *graph.members(place)))
+        counting = [one for x in (place, *graph.members(place)) for one in (x, *graph.orders(x))]
+        if self._follows_numbers:  # A visit whose number could not be looked up may be the hidden one.
+            counting += [visit for one in counting for visit in graph.enclosing(one)]
+        return not self._without_visit.isdisjoint(counting)
 
     def _step(self, need: _Need, found: ExtractedResource) -> _Step:
         is_by_result = need.link is None and self._items[need.place].resource_type == "Observation"
@@ -89,6 +99,8 @@ class BelongingLookup:
         to_visits = record.targets(Tie.VISIT) if self.only_visits else record.targets(Tie.VISIT, Tie.ORDER)
         if needs_members and self._hidden.encounters:
             to_visits += record.targets(Tie.MEMBER)
+        if self._follows_numbers:
+            to_visits += (Link("Encounter", number) for number in record.numbers)
         for link in to_visits:
             yield from (_Need(place, kind, link, is_for_visit=True) for kind in types_of(link))
         if only_visits or record.kind == "Patient":

@@ -125,7 +125,7 @@ class CompartmentHandles:
 
         A record whose visit is merely unclear is not among them, but one for which a lookup has failed is.
         """
-        around, handles = await lookup.surroundings(items, hidden), self._handles(pid)
+        around, handles = await lookup.surroundings(items, hidden, is_separated=True), self._handles(pid)
         builder = structs.replace(self._plain_builder(pid, ()), hidden=hidden)
         wholes = builder.wholes(around)
         if names := sorted(builder.missing):

@@ -239,9 +239,11 @@ class LabelLookup:
         """Find the items' own labels, without asking the upstream server."""
         self._answer = await self._label_by_content(self.items)
 
-    async def surroundings(self, items: Sequence[ExtractedResource], hidden: Whole) -> Surroundings:
+    async def surroundings(
+        self, items: Sequence[ExtractedResource], hidden: Whole, *, is_separated: bool = False
+    ) -> Surroundings:
         """Return the graph of what some of the items may belong to, for consents that name visits or records."""
-        lookup = BelongingLookup(self._fetcher, items, hidden)
+        lookup = BelongingLookup(self._fetcher, items, hidden, is_separated=is_separated)
         found = await lookup.surroundings()
         self.has_failed |= bool(found.incomplete)
         self.may_lack_permitted |= lookup.only_visits and bool(found.incomplete)

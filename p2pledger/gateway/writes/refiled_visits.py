@@ -31,22 +31,23 @@ class RefiledVisits:
         if not (replaced := [one for one in visits if may_replace(item.resource, one.resource)]):
             return item
         authoriser, new = self.stored.records.authoriser, editable(item)
-        covered = [(one, await restrictions_on(authoriser, patient, one)) for one in replaced]
+        own = [one for one in replaced if patient in self.stored.records.upstream.owners(one)]
+        covered = [(one, await restrictions_on(authoriser, patient, one)) for one in own]
         try:
             hidden = (editable(one) for one, how in covered if how is not None and how.by_visit)
-            keep_protection(new, [*map(editable, replaced)], hidden)
+            keep_protection(new, [*map(editable, own)], hidden)
+            keep_protection(new, [editable(one) for one in replaced if one not in own], ())
         except InvalidInput as error:
             raise RequestError(MALFORMED) from error
         return item if new == editable(item) else edited(new)
 
     async def _numbered(self, patient: str) -> list[ExtractedResource]:
-        """Return the patient's stored visits that have the number of a new one."""
+        """Return the stored visits that have the number of a new one, in her chart and those it is merged with."""
         if patient not in self._found:
             numbers = {x for owner, one in self.created if owner == patient for x in visit_numbers(one.resource)}
-            labeller = self.stored.records.authoriser.labeller
-            fetcher = Fetcher(
-                labeller.upstream, (patient,), labeller.time_limit_s, labeller.listed_max, reads_files=False
-            )
+            authoriser = self.stored.records.authoriser
+            labeller, charts = authoriser.labeller, (patient, *await authoriser.directory.merged(patient))
+            fetcher = Fetcher(labeller.upstream, charts, labeller.time_limit_s, labeller.listed_max, reads_files=False)
             await fetcher.fetch({"Encounter": Wanted(numbers)})
             if None in (found := [fetcher.named(("Encounter", one)) for one in numbers]):
                 raise RequestError(NO_UPSTREAM, "the stored visits with the number of a new one could not be looked up")

@@ -9,7 +9,7 @@ Callers supply the records, and say which of them the patient has named.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from p2pledger.health.fhir.code_tables import codings
@@ -17,6 +17,7 @@ from p2pledger.health.fhir.compartments import ResourceClass, further_classes
 from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
 from p2pledger.health.fhir.inheritance import Link, RecordLinks, links, links_in, spread_to_heirs, steps_from_referrer
 from p2pledger.health.fhir.origins import UNKNOWN, visit_references
+from p2pledger.health.fhir.refiled_visits import visit_numbers
 from p2pledger.health.fhir.resources import listed
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.ties import LETTERS, LISTED_PARTS, MEMBERS, Tie, origin_ties
@@ -41,6 +42,8 @@ class RecordTies:
     """Whether a correction has taken it out of a hidden visit."""
     classes: frozenset[ResourceClass] = frozenset()
     """Its `further_classes`."""
+    numbers: tuple[str, ...] = ()
+    """Its `visit_numbers`."""
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordTies":
@@ -53,8 +56,8 @@ class RecordTies:
         found = dict.fromkeys((*visits, *(one for one in others if not visits or one[0] not in _IN_PLACE_OF_VISIT)))
         is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
         names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
-        classes = further_classes(resource)
-        return RecordTies(kind, str(resource.get("id")), names, (*found,), is_lasting, is_corrected, classes)
+        classes, numbers = further_classes(resource), (*sorted(visit_numbers(resource)),)
+        return RecordTies(kind, str(resource.get("id")), names, (*found,), is_lasting, is_corrected, classes, numbers)
 
     def targets(self, *ties: Tie) -> list[Link]:
         """Return the references of these kinds."""
@@ -81,6 +84,23 @@ def _members(item: ExtractedResource) -> Iterator[tuple[Tie, Link]]:
 
 def _is_submission_set(item: ExtractedResource) -> bool:
     return item.resource_type == "List" and any(x == "submissionset" for _, x in codings(item.resource.get("code")))
+
+
+def with_refiled_visits(records: Sequence[RecordTies]) -> list[RecordTies]:
+    """Return the records of two separated charts, with each visit tied to those that have its number.
+
+    One of them may be the other, filed again during the merge. A stay's number names the stay, and not its wards.
+    """
+    wards, stays = defaultdict[str, list[str]](list), defaultdict[str, list[str]](list)
+    for record in records:
+        for number in record.numbers:
+            (wards if record.targets(Tie.VISIT) else stays)[number].append(record.id)
+
+    def tied(record: RecordTies) -> RecordTies:
+        same = (name for number in record.numbers for name in stays.get(number, wards[number]) if name != record.id)
+        return replace(record, links=(*record.links, *((Tie.VISIT, Link("Encounter", name)) for name in same)))
+
+    return [tied(one) if one.numbers else one for one in records]
 
 
 def may_have_part(whole: str, part: str) -> bool:
@@ -137,6 +157,10 @@ class ChartGraph:
     def orders(self, place: int) -> list[int]:
         """Return the records whose visit counts for one that names none: its orders, their orders, and so on."""
         return self._reached(place, Tie.ORDER)
+
+    def enclosing(self, place: int) -> list[int]:
+        """Return the positions of a record's visits, and of those that enclose them."""
+        return self._reached(place, Tie.VISIT)
 
     def members(self, place: int) -> list[int]:
         """Return the results of a report or panel that names no visit, and those of its panels."""

@@ -2,6 +2,9 @@
 
 An admission system corrects a visit by cancelling it and sending it anew, in either order. Only its number stays.
 A late message can also file a visit again under a number that has been corrected since.
+
+A visit in a merged chart passes on only its labels. What that identity hides is withheld when it is read, during the
+merge and after a separation (`belonging.with_refiled_visits`).
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -19,8 +19,9 @@ from tests.unit.gateway.vaults import vault_place
 
 pytestmark = pytest.mark.slow
 VISIT = to("Encounter/visit")
+ACCOUNT = number("A") | {"type": {"coding": [{"code": "AN"}]}}
 OF_ANN = [
-    under("ann", "Encounter/visit", identifier=[number("V")]),
+    under("ann", "Encounter/visit", identifier=[number("V"), ACCOUNT]),
     under("ann", "DiagnosticReport/report", encounter=VISIT, result=[to("Observation/listed")]),
     under("ann", "Encounter/clinic", **HIV),
 ]
@@ -28,9 +29,11 @@ TIED = [
     under("twin", "Observation/by-id", encounter=VISIT),
     under("twin", "Observation/by-number", encounter={"identifier": number("V")}),
     under("twin", "Observation/listed"),
+    under("twin", "Encounter/refiled", identifier=[number("V")]),
+    under("twin", "Observation/of-refiled", encounter=to("Encounter/refiled")),
 ]
 OWN = [
-    under("twin", "Encounter/own"),
+    under("twin", "Encounter/own", identifier=[number("W"), ACCOUNT]),
     under("twin", "Observation/pulse", encounter=to("Encounter/own")),
     under("twin", "Observation/unclear", encounter={"display": "Ward 7"}),
     under("twin", "AllergyIntolerance/nuts"),
@@ -56,6 +59,7 @@ async def test_after_a_separation_on_a_fhir_server(
         assert shown(answer) == {"twin", *_OWN_IDS} and IN_DOUBT in answer.text
         assert IN_DOUBT not in (await place.get("AllergyIntolerance?patient=twin")).text
         assert (await place.get("Observation/by-number")).status_code == 404
+        assert (await place.get("Observation/of-refiled")).status_code == 404
         assert "by-id" in shown(await hospital.in_emergency("Observation?patient=twin"))
         for one in OF_ANN[:2]:  # The record system has moved them.
             place.behind.put(one | {"subject": to("Patient/twin"), "patient": to("Patient/twin")})

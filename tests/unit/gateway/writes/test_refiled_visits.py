@@ -9,11 +9,16 @@ import httpx2
 import pytest
 
 from p2pledger.gateway.upstream.notices import IN_DOUBT
+from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, with_refiled_visits
 from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
+from p2pledger.health.fhir.editing import edited
 from p2pledger.health.fhir.kept_marks import as_former
 from p2pledger.health.fhir.refiled_visits import keep_protection, may_replace
+from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.disclosure.test_upstream_consents import to
+from tests.unit.gateway.enrolling import hospital_in, person
 from tests.unit.gateway.labels.test_belonging import number, record, restrict, restrict_upstream, shown
+from tests.unit.gateway.labels.test_merged_labels import PIDS, under
 from tests.unit.gateway.place import place_in
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.vaults import vault_place
@@ -113,6 +118,45 @@ async def test_a_corrected_number_in_a_vault(tmp_path: Path) -> None:
         await vault.take(*NAMED_BY_NUMBER)
         restrict(vault, "Encounter/hidden")
         await renumber_and_check(partial(vault.ask, who="feed", scope="system/*.cu"), partial(vault.ask, "GET"))
+
+
+OF_THE_DUPLICATE = [
+    under("twin", "Encounter/labelled", identifier=[number("labelled")], **HIV),
+    *(under("twin", f"Encounter/{name}", identifier=[number(name)]) for name in ("ordinary", "second", "third")),
+]
+
+
+async def refile_under_survivor_and_check(write: Ask, read: Ask) -> None:
+    for name, status in (("labelled", 404), ("ordinary", 200)):
+        new = (await write("POST", "Encounter", visit(name))).headers["location"].split("Encounter/")[1].split("/")[0]
+        assert (await read(f"Encounter/{new}")).status_code == status
+
+
+@pytest.mark.slow
+async def test_a_duplicates_labelled_visit_on_a_fhir_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with hospital_in(tmp_path, monkeypatch, rules=4) as hospital:
+        place = hospital.place
+        fill(place, person("ann"), person("twin"), *OF_THE_DUPLICATE)
+        await hospital.directory("merge", "Patient/ann", "Patient/twin")
+        await refile_under_survivor_and_check(partial(send, place, **program(place)), place.get)
+
+
+@pytest.mark.slow
+async def test_a_duplicates_labelled_visit_in_a_vault(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as vault:
+        vault.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        await vault.take(record("Flag/first"))
+        await admit(vault, tmp_path, "twin", OF_THE_DUPLICATE)
+        await vault.hospital.dispatcher.patients.decide(*PIDS.values(), is_merged=True)
+        write = partial(vault.ask, who="feed", scope="system/*.cu")
+        await refile_under_survivor_and_check(write, lambda path: vault.ask("GET", f"{path}?patient=ann"))
+
+
+def test_across_a_separation_a_shared_number_names_the_stay_and_not_its_wards() -> None:
+    wards = [visit(name, id=f"ward-{name}", partOf=to("Encounter/1")) for name in "12"]
+    refiled = [visit("1", id="new"), visit("2", id="new-ward", partOf=to("Encounter/new"))]
+    graph = ChartGraph(with_refiled_visits([RecordTies.of(edited(x)) for x in (*refiled, visit("1"), *wards)]), {})
+    assert [{*graph.visits(place)} for place in (0, 1)] == [{"new", "1"}, {"new-ward", "ward-2", "new", "1"}]
 
 
 def test_a_former_number_makes_no_series() -> None:
