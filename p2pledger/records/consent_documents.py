@@ -9,8 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar, get_args
 
+from msgspec import structs
+
 from p2pledger.health.consent.contracts import ActorOpening, ConsentGrant, PolicyException, actor_commit
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.consent.restrictions import ChartPart
 from p2pledger.health.fhir.clinical_dates import MONTH_FIRST
 from p2pledger.health.fhir.origins import IN_THE_NAME_OF, UNKNOWN
 from p2pledger.health.fhir.pcf import BYTES_MAX, NamedReference, PcfConsent, Provision, read_consent
@@ -174,6 +177,11 @@ def _parts(scope: dict[str, Any], copies: tuple[bytes, ...]) -> list[dict[str, A
     return [{**scope, **nothing, name: scope[name][at : at + _NAMED_MAX]} for name, at in portions] + later
 
 
+def with_lasting(part: ChartPart, names: Names, element: str) -> tuple[ChartPart, ...]:
+    """Return a restriction's part, and those that cover what lasted into its period. Raises Rejected for too many."""
+    return part, *(ChartPart(**one) for one in _lasting(structs.asdict(part), names, element))
+
+
 def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict[str, Any]]:
     """Yield the extra exceptions that deny records which began before an excluded period and lasted into it."""
     if scope["months"] is None:
@@ -192,7 +200,7 @@ def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict
         records = tuple(sorted(record for _, record in some))
         months = (some[0][0], some[-1][0])
         yield {**scope, "months": months, "records": records, "authors": (), "encounters": ()}
-    if LASTING in names.handles:
+    if LASTING in names.handles and not scope.get("compartments"):  # The mark would take their place.
         key = names.handles[LASTING]
         later = {"months": (MONTH_FIRST, last), "compartments": tuple(sorted((key, lasting_mark(key, first))))}
         yield from ({**part, **later} for part in _parts(scope, ()))

@@ -83,7 +83,9 @@ _HANDLES_MAX, _LABELS_MAX = 64, 32
     metavar="Encounter/ID",
     help="Only records from this visit, or from an unknown one. Can be repeated.",
 )
-@click.option("--names", "names_file", type=FILE, help="The file from 'consent names', for --visit and label codes.")
+@click.option(
+    "--names", "names_file", type=FILE, help="The file from 'consent names', for --visit, --months and label codes."
+)
 @click.option("--default-only", is_flag=True, help="Only turn the default policy off, and leave permissions alone.")
 @click.option("--condition", metavar="NAME[,SETTING=N]", help="Deny unless this is met. See 'consent templates'.")
 @click.option("--for", "span_ms", type=DurationValue(), help="How long it lasts, such as 1y. [default: no end]")
@@ -187,8 +189,18 @@ def _parts(
             f"a restriction lists at most {_LABELS_MAX} labels, and {_HANDLES_MAX} of anything else; make several"
         )
     if part.months is not None:
-        say("note: --months covers the records that began in these months. 'consent import' also covers longer ones")
+        return _period(part, names)
     return () if everything else (part,)
+
+
+def _period(part: "ChartPart", names: "Names | None") -> "tuple[ChartPart, ...]":
+    """Return the parts that exclude a period. Only a names file can name the records that lasted into it."""
+    from p2pledger.records.consent_documents import with_lasting
+
+    if names is None or part.compartments:
+        remedy = "add --names FILE from 'consent names'" if names is None else "use --class instead of --compartment"
+        say(f"warning: a stay or other record that began before these months can stay visible. To hide it, {remedy}")
+    return (part,) if names is None else with_lasting(part, names, "--months")
 
 
 def _visits(references: tuple[str, ...], names: "Names | None") -> set[bytes]:

@@ -181,12 +181,11 @@ def restrict(place: VaultPlace, excluded: str, kind: str = "") -> None:
     restrict_part(place, ChartPart(**named))
 
 
-def restrict_part(place: VaultPlace, part: ChartPart) -> None:
+def restrict_part(place: VaultPlace, *parts: ChartPart) -> None:
     ward = place.hospital.ward
     now_ms = ward.chain.now_ms
     assert (
-        ward.chain.submit(PATIENT, Restrict(b"r" * 16, PID, "patient", now_ms, now_ms + DAY_MS, parts=(part,)))
-        == Code.OK
+        ward.chain.submit(PATIENT, Restrict(b"r" * 16, PID, "patient", now_ms, now_ms + DAY_MS, parts=parts)) == Code.OK
     )
     ward.chain.tick()
 
