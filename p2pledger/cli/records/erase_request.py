@@ -176,7 +176,7 @@ def _say_next_steps(connection: Connection, erase_id: bytes, further: "Sequence[
     others = ", then ".join(one.erase_id.hex() for one in further)
     say(f"next: p2pledger erase run {erase_id.hex()}. Once that is certified, do the same for {others}")
     versions = sum(len(one.refs) for one in further)
-    say(f"the further erasures cover {counted(versions, 'other version')} of these records")
+    say(f"the further erasures cover {counted(versions, 'other version or file', 'other versions or files')}")
 
 
 def _warn_about_other_copies(found: "Sequence[RecordRef]") -> None:

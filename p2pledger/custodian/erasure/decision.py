@@ -1,6 +1,7 @@
 """Decide an erasure request as the custodian, for `erase decide` and for the privacy officer's console.
 
-The custodian erases other versions of the records through requests of its own (see `versions.py`).
+The custodian erases the records' other versions, and the files that only they have, through requests of its own (see
+`versions.py`).
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -18,6 +19,8 @@ from p2pledger.health.records.erasure import EraseDecision, Erasure
 from p2pledger.health.vocabulary import ErasureBasis
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.records.attached_files import files_only_of
+from p2pledger.records.manifest import Manifest
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
 from p2pledger.records.wholes import Whole
@@ -50,7 +53,7 @@ class ErasureDecider:
     def accept(
         self, letter: EraseLetter, kept: Collection[RecordRef], basis: ErasureBasis | None, reason: bytes | None = None
     ) -> Sequence[EraseLetter]:
-        """Erase the records that are not `kept`, and return the further requests for their other versions."""
+        """Erase the records that are not `kept`, and return the further requests for their versions and files."""
         erase_id, (leaving, versions) = letter.erase_id, self._affected(letter, kept)
         self._require_nothing_uncovered(letter.pid, {*leaving, *versions})
         parts, salt = parts_of(leaving, self.batch_size), None if kept else letter.salt
@@ -90,28 +93,35 @@ class ErasureDecider:
     def _affected(
         self, letter: EraseLetter, kept: Collection[RecordRef]
     ) -> tuple[list[RecordRef], Collection[RecordRef]]:
-        """Return the records to erase, and their other versions."""
+        """Return the records to erase, and their other versions and files."""
         staying = set(kept)
         if unknown := staying.difference(letter.refs):
             raise InvalidInput(f"the request does not include record {min(map(str, unknown))}")
         leaving = [ref for ref in letter.refs if ref not in staying]
-        versions = Lineage(self.vault.chart(letter.pid)).others(leaving)
+        manifests = [*self.vault.chart(letter.pid)]
+        versions = Lineage(manifests).others(leaving)
         if held := staying.intersection(versions):
             raise InvalidInput(
                 f"record {min(map(str, held))} is to be kept, but another version of it is not, and a record is "
                 "erased with all its versions. Keep all of them"
             )
-        return leaving, versions
+        going, gone = {*leaving, *versions}, self._decided(letter.pid, manifests)
+        files = (some for some in files_only_of(self.vault, manifests, going, gone) if staying.isdisjoint(some))
+        return leaving, [*versions, *(x for some in files for x in some if x not in going and x not in gone)]
+
+    def _decided(self, pid: bytes, manifests: Sequence[Manifest]) -> set[RecordRef]:
+        """Return the records whose erasure is decided, although they may still be in the vault."""
+        chart = {one.batch_id: one for one in manifests}
+        parts = (part for one in self.erasures_of(pid) if one.decided for part in one.decided.terms.parts)
+        return {
+            RecordRef(x.batch_id, at) for x in parts if x.batch_id in chart for at in indices_of(x, chart[x.batch_id])
+        }
 
     def _require_nothing_uncovered(self, pid: bytes, leaving: Collection[RecordRef]) -> None:
         """Refuse to erase the only link by which her restriction covers a record. No trace of that link may remain."""
         if not (hidden := self.hidden_of(pid)):
             return
-        chart, links = {one.batch_id: one for one in self.vault.chart(pid)}, ChartWholes(self.vault, can_decrypt=True)
-        decided = (part for one in self.erasures_of(pid) if one.decided for part in one.decided.terms.parts)
-        going = {
-            RecordRef(x.batch_id, at) for x in decided if x.batch_id in chart for at in indices_of(x, chart[x.batch_id])
-        }
+        going, links = self._decided(pid, [*self.vault.chart(pid)]), ChartWholes(self.vault, can_decrypt=True)
         if found := links.uncovered_without(pid, hidden, {*going, *leaving}):
             raise InvalidInput(
                 f"nothing was decided, because this erasure would show {counted(len(found), 'record')} that the "

@@ -134,7 +134,7 @@ def test_an_erased_record_leaves_in_all_its_versions(town: Town, monkeypatch: py
             left, submit = [None] * sent, erase_request.submit
             patched.setattr(erase_request, "submit", lambda *said: submit(*said) if left and not left.pop() else fail())
             run(*decide, expect=75)
-    assert "2 other versions of these records" in run(*decide).stderr
+    assert "2 other versions or files" in run(*decide).stderr
     assert_erased(town)
 
 

@@ -101,8 +101,8 @@ async def test_the_copy_follows_the_stay_and_its_diagnoses(vault: VaultPlace) ->
     assert [one["status"] for one in await stays(vault)] == ["onleave"]
 
 
-async def erase(vault: VaultPlace, folder: Path, name: str) -> None:
-    """Request, accept and carry out the erasure of the record with this id."""
+async def erase(vault: VaultPlace, folder: Path, name: str, remaining: int = 0) -> None:
+    """Request, accept and carry out the erasure of the record with this id. So many of its files are to remain."""
     store, chain, ledger = vault.hospital.ward.vault, vault.hospital.ward.chain, vault.hospital.ledger
     letter = EraseLetter.of(PID, [one.ref(x.index) for one, x in last_versions(store.chart(PID)) if x.fhir_id == name])
     await ledger.submit(letter.request("custodian"))
@@ -114,8 +114,8 @@ async def erase(vault: VaultPlace, folder: Path, name: str) -> None:
         lambda x: run(ledger.erasures, x),
         lambda x: run(hidden_now, ledger, x),
     )
+    assert len(await trio.to_thread.run_sync(decider.remaining_copies, letter)) == remaining
     await trio.to_thread.run_sync(decider.accept, letter, (), None)
-    assert not decider.remaining_copies(letter)
     chain.tick()
     for erasure in (one for one in await ledger.erasures(PID) if one.decided):
         order = make_order(store, CUSTODIAN.box, chain.chain, erasure)
