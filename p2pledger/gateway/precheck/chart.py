@@ -14,10 +14,12 @@ from p2pledger.client.access_marks import gateway_access_id
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
+from p2pledger.health.consent.denials import is_whole
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.reach import ReachQuery
+from p2pledger.health.vocabulary import Months
 from p2pledger.health.wire.dry_run_api import PolicyCheck
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Unavailable
@@ -134,6 +136,22 @@ class Chart:
     def hidden_from(self, requester: Requester) -> Whole:
         """Return the visits and records that the patient hides from a reader."""
         return Whole.denied_by(self.judge.rule.denials_for(requester.reader, requester.purpose, self.setting.time_ms))
+
+    def hidden_periods(self, requester: Requester) -> list[Months]:
+        """Return periods such that the reader is denied every record that began in one, whatever else is true of it.
+
+        A merged identity's periods are left out, because an answer has to warn of what those withhold.
+        """
+        rule, reader = self.judge.rule, requester.reader
+        if requester.purpose == "BTG" or requester.is_proxy:
+            return []
+        denials = rule.denials_for(reader, requester.purpose, self.setting.time_ms)
+        denials = [x for x in denials if not (x.is_merged or x.is_conditional or x.is_default_only or x.unless)]
+        for permission in rule.permissions(reader) if denials else ():
+            denials = rule.binding(denials, permission.terms.consent_id)
+        unlabelled = (one.part for one in denials if one.labels is None and is_whole(one.within))
+        parts = (one for one in unlabelled if one.compartments is None and one.classes is None)
+        return [one.months for one in parts if one.months and not (one.records or one.authors or one.encounters)]
 
     def at_present(self) -> "Chart":
         """Return the same state, judged at the present time."""

@@ -413,7 +413,8 @@ class OverlayReader:
         """Predict for each open chart what the reader may see of the records that a search has fetched so far."""
         (patient, *others), kind, found = fetch.owners, fetch.types[0], dict[str, Sequence[ChartRecord]]()
 
-        async def find(owner: str) -> Sequence[ExtractedResource]:
+        async def find(owner: str, rules: Chart) -> Sequence[ExtractedResource]:
+            fetch.hidden_periods[owner] = rules.hidden_periods(requester)
             found[owner], eligible = await self._find(query, requester, fetch, owner)
             return eligible
 
@@ -440,7 +441,7 @@ class OverlayReader:
         requester: Requester,
         patient: str,
         kind: str,
-        find: Callable[[str], Awaitable[Sequence[ExtractedResource]]],
+        find: Callable[[str, Chart], Awaitable[Sequence[ExtractedResource]]],
     ) -> Prediction:
         """Search one chart and predict what the reader may see.
 
@@ -452,7 +453,8 @@ class OverlayReader:
         with self.authoriser.accesses.preparing(requester, chart.pid):
             if await chart.is_open_by_policies(requester):
                 shared = self.authoriser.shared_lookups(query, requester, patient)
-                return await self.authoriser.predict(query, chart, requester, patient, await find(patient), shared)
+                items = await find(patient, chart.rules)
+                return await self.authoriser.predict(query, chart, requester, patient, items, shared)
         await self.authoriser.decide(query, patient, chart.nothing(requester), ())
         if query.only_reads and query.guest is None and chart.rules.is_closed_by_merge(requester):
             raise refusal_by_merge(query, await self.authoriser.directory.member(query.caller))

@@ -28,6 +28,7 @@ from p2pledger.gateway.upstream.recent_results import recent_part
 from p2pledger.gateway.upstream.scans import Bookmark, OrderedScan, Scan
 from p2pledger.health.fhir.search.latest import Codes, codes_of, latest_of_each, time_of
 from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.vocabulary import Months
 from p2pledger.service.http.errors import TOO_MANY, RequestError
 from p2pledger.service.http.memory import reserve, separate_account
 
@@ -70,6 +71,8 @@ class _LatestResults:
     """Whether the answer has no records of another chart or hospital."""
     items: list[ExtractedResource] = field(default_factory=list)
     _spare: int = 0
+    _reach: int = 0
+    """How many spare matches the period was last chosen for. Unlike `_spare`, it grows while nothing is found."""
     _seen: set[str] = field(default_factory=set)
     _with_older: set[Codes] | None = None
     _recent: Scan | None = None
@@ -84,12 +87,8 @@ class _LatestResults:
                 return found
             if self._recent is self.scan or sum(one.derived(_time) >= self._since_ms for one in shown) >= self.most:
                 return []
-            count, self._with_older = self.most + self._next_spare, None
+            count, self._with_older = self.most + _grown(self._reach), None
             self._recent, self._since_ms = await recent_part(self.scan, count, is_only_source=self.is_only_source)
-
-    @property
-    def _next_spare(self) -> int:
-        return min(32 * self._spare or 2, _SPARE_MAX)
 
     async def _older(self, scan: Scan, shown: Sequence[ExtractedResource]) -> list[ExtractedResource]:
         """Return older observations of each code of which too few are known to be visible."""
@@ -97,15 +96,16 @@ class _LatestResults:
         wanted = None if self._with_older is None else {one for one in self._with_older if counts[one] < self.most}
         if wanted is not None and not wanted:
             return []
-        with_older, self._spare = set[Codes](), self._next_spare
+        with_older, spare, self._reach = set[Codes](), _grown(self._spare), _grown(self._reach)
 
         def choose(items: list[ExtractedResource]) -> list[ExtractedResource]:
             new = [x for x in items if name_of(x) not in self._seen and (wanted is None or x.derived(_codes) in wanted)]
-            kept = latest_of_each(new, self.most + self._spare, lambda x: x.derived(_codes), lambda x: x.derived(_time))
+            kept = latest_of_each(new, self.most + spare, lambda x: x.derived(_codes), lambda x: x.derived(_time))
             with_older.update(Counter(x.derived(_codes) for x in new) - Counter(x.derived(_codes) for x in kept))
             return kept
 
         found, self._with_older = await scan.select(choose), with_older
+        self._spare = spare if found else self._spare
         self._seen.update(map(name_of, found))
         return found
 
@@ -126,6 +126,8 @@ class PageFetch:
     count_visible: CountVisible | None = None
     """If given, a search with too many results for a total raises TOO_MANY, instead of holding them all."""
     warnings: list[str] = field(default_factory=list)
+    hidden_periods: dict[str, Sequence[Months]] = field(default_factory=dict)
+    """By owner, the periods that are closed to the reader. A long search passes over them without any lookup."""
     _allowance: Allowance | None = None
     _short: dict[str, list[ExtractedResource]] = field(default_factory=dict)
     """For each owner, the results of the types that were fetched at once."""
@@ -266,7 +268,7 @@ class PageFetch:
         for kind in sorted(long, key=lambda one: (one != "Observation", one)):
             await self._require_few_visible(owner, kind)
         for kind in sorted(long):
-            scan = Scan(self.upstream, kind, owner, self.parameters)
+            scan = Scan(self.upstream, kind, owner, self.parameters, self.hidden_periods.get(owner, ()))
             if part.latest is not None:
                 is_only_source = part.ranking is None and len(self.owners) == 1
                 self._long[owner, kind] = _LatestResults(scan, part.latest, is_only_source)
@@ -285,7 +287,8 @@ class PageFetch:
         if self.count_visible is None or not is_for_total or self._enough <= _COUNTED_AT_ONCE:
             return
         unsorted = [pair for pair in self.parameters if pair[0] != "_sort"]
-        results = OrderedScan(Scan(self.upstream, kind, owner, unsorted), None, (), None)
+        scan = Scan(self.upstream, kind, owner, unsorted, self.hidden_periods.get(owner, ()))
+        results = OrderedScan(scan, None, (), None)
         while some := await results.take(min(_COUNTED_AT_ONCE, lacking + PAGE_MAX)):
             with separate_account():
                 lacking -= await self.count_visible(owner, some)
@@ -372,6 +375,10 @@ class PageFetch:
         self.warnings += scan.warnings
         reserve(sum(len(one.data) for one in found.values()))
         return [*found.values()]
+
+
+def _grown(spare: int) -> int:
+    return min(32 * spare or 2, _SPARE_MAX)
 
 
 def _codes(item: ExtractedResource) -> Codes:

@@ -1,10 +1,12 @@
 """Read a search of one patient's records that is too long to hold, one page of the server at a time.
 
-Nothing here knows which records a reader may see. `sources/page_fetch.py` decides how far to read.
+Nothing here knows which records a reader may see. `sources/page_fetch.py` decides how far to read, and which periods
+to pass over.
 """
 
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from typing import TypeAlias
 
 from p2pledger.gateway.errors import NO_UPSTREAM
@@ -24,9 +26,12 @@ from p2pledger.gateway.upstream.client import (
 from p2pledger.gateway.upstream.pace import Allowance, TooSlow
 from p2pledger.gateway.upstream.searches import UpstreamSearch
 from p2pledger.gateway.upstream.stay_searches import with_filters
+from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.health.fhir.search.ranking import Ranking
 from p2pledger.health.fhir.spans import ExtractedResource
+from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.codec import Value
+from p2pledger.primitives.errors import Rejected
 from p2pledger.service.http.errors import RequestError
 from p2pledger.service.http.memory import require_room, separate_account
 
@@ -44,7 +49,14 @@ class Bookmark(Value, frozen=True):
 class Scan:
     """The pages of one search, with the filters applied that the server lacks. Methods raise RequestError."""
 
-    def __init__(self, upstream: Upstream, kind: str, patient: str, parameters: Parameters) -> None:
+    def __init__(
+        self, upstream: Upstream, kind: str, patient: str, parameters: Parameters, skipped: Sequence[Months] = ()
+    ) -> None:
+        """Records that began in one of the `skipped` periods do not count as matches.
+
+        The server still sends them. Its `date` filter would also drop records that it dates differently, or not at all.
+        """
+        self._skipped = skipped
         given = for_type(kind, parameters)
         filters = [pair for pair in given if pair[0] != "_sort"]
         lacking = [pair for pair in filters if not upstream.traits.can_search(kind, pair[0])]
@@ -56,7 +68,7 @@ class Scan:
 
     def narrowed(self, name: str, value: str) -> "Scan":
         """Return a scan with one more filter, which adds its warnings to those of this one."""
-        scan = Scan(self.upstream, self.kind, self._patient, [*self.filters, (name, value), *self.sort])
+        scan = Scan(self.upstream, self.kind, self._patient, [*self.filters, (name, value), *self.sort], self._skipped)
         scan.warnings = self.warnings
         return scan
 
@@ -75,7 +87,15 @@ class Scan:
     def matches(self, page: ResultPage) -> list[ExtractedResource]:
         """Return a page's matches, and note its warnings."""
         self.warnings.update(dict.fromkeys(page.warnings))
-        return with_filters(self.kind, self._own.results(page.items, lambda one: one.resource), self.filters)
+        items = [one for one in page.items if not self.skips(one)]
+        return with_filters(self.kind, self._own.results(items, lambda one: one.resource), self.filters)
+
+    def skips(self, item: ExtractedResource) -> bool:
+        """Return whether a record began in a skipped period."""
+        with suppress(Rejected):
+            months = months_of(item.resource) if self._skipped else None
+            return months is not None and any(first <= months[0] <= last for first, last in self._skipped)
+        return False
 
     def can_be_sorted(self, ranking: Ranking | None) -> bool:
         """Return whether the server should be able to send the results in the order that is wanted."""
@@ -122,6 +142,7 @@ class OrderedScan:
         self._waiting = deque[ExtractedResource]()
         self._page: ResultPage | None = None
         self._has_begun = self._has_read_all = False
+        self._skipped_count = 0
         self._first_count: int | None = None
         """The size of page that the search began with, until it is repeated with pages of the usual size."""
 
@@ -177,6 +198,7 @@ class OrderedScan:
         size, usual = len(page.items), self._scan.upstream.traits.page_size
         if self._first_count is None or page.next_url is None or not self._first_count <= size <= usual // 4:
             return False
+        lacking += self._skipped_count  # A hidden period may well go on for as long again.
         return lacking // size > (len(self._seen) + lacking) // usual + 1
 
     async def _restart(self) -> None:
@@ -215,6 +237,7 @@ class OrderedScan:
         for url in page.urls - (frozenset() if self._page is None else self._page.urls):
             self.bookmarks.update(dict.fromkeys(new, Bookmark(page.search, url)))
         self._page = page
+        self._skipped_count += sum(map(self._scan.skips, page.items))
         self._seen.update(new)
         self._waiting += new.values()
 

@@ -6,14 +6,18 @@ The limits are lowered, so that a few dozen records make a long chart.
 from datetime import date, timedelta
 
 import pytest
+from msgspec import structs
 
 from p2pledger.demo import r4_server
 from p2pledger.gateway.labels import fetcher
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.sources import overlay, page_fetch
+from p2pledger.health.consent.restrictions import ChartPart, PermissionGrant, Restrict
+from p2pledger.wallet.consents import Scope, grant_consent
 from tests.peers.vendors.hosting import vendor_place
 from tests.peers.vendors.mocks import MOCKS
-from tests.unit.gateway.place import observation
+from tests.support.health.world import DAY_MS
+from tests.unit.gateway.place import observation, place_in
 from tests.unit.gateway.sources.test_merged_chart import all_pages, following
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.sources.test_vault_search import spy
@@ -108,6 +112,47 @@ async def test_a_long_run_of_hidden_records_is_not_read_in_small_pages(place, se
     first = await place.get(NEWEST)
     assert len(sent) <= 5
     assert await all_pages(place, first) == names([151, 150, *reversed(range(6))])
+
+
+async def test_a_hidden_period_is_passed_over_without_labelling_its_records(tmp_path, monkeypatch, sent):
+    """She hides February to June. The results of January, and one that has no date, must still be found."""
+    labelled, begin = set(), Labeller.begin
+
+    async def spying(self, patient, items, *more, **named):
+        labelled.update(one.resource["id"] for one in items)
+        return await begin(self, patient, items, *more, **named)
+
+    async with place_in(tmp_path, rules=4) as place:
+        admit(place, *map(result, range(182)), observation("undated", "8867-4"))
+        keys, now_ms, period = place.people["ann"], place.chain.now_ms, (ChartPart(months=(202002, 202006)),)
+        place.submit(keys, Restrict(b"r" * 16, keys.did, "patient", now_ms, now_ms + DAY_MS, parts=period))
+        monkeypatch.setattr(Labeller, "begin", spying)
+        first = await place.get(NEWEST)
+        assert len(sent) <= 5
+        assert matches(await place.get("Observation/$lastn?patient=ann&code=8867-4")) == ["r30"]
+        assert labelled <= {"undated", *names(range(20, 31))}
+        found = await all_pages(place, first)
+        assert [one for one in found if one != "undated"] == names(reversed(range(31))) and "undated" in found
+
+
+async def test_a_permission_that_sets_a_hidden_period_aside_opens_it_in_a_long_chart(tmp_path):
+    async with place_in(tmp_path, rules=4) as place:
+        admit(place, *map(result, range(25, 40)))
+        keys, now_ms, period = place.people["ann"], place.chain.now_ms, (ChartPart(months=(202002, 202002)),)
+        place.submit(keys, Restrict(b"r" * 16, keys.did, "patient", now_ms, now_ms + DAY_MS, parts=period))
+        assert matches(await place.get(NEWEST)) == names([30, 29, 28, 27])
+        terms, _ = grant_consent(
+            keys,
+            place.home.card.organisation,
+            (),
+            ("TREAT",),
+            now_ms,
+            now_ms + DAY_MS,
+            kind="organisation",
+            scope=Scope(labels=()),
+        )
+        place.submit(keys, PermissionGrant(structs.replace(terms, actor_commits=()), (b"r" * 16,)))
+        assert matches(await place.get(NEWEST)) == names([39, 38, 37, 36])
 
 
 async def test_the_client_or_the_hospital_can_do_without_the_total(place):
