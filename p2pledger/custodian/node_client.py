@@ -28,6 +28,7 @@ from p2pledger.execution.addresses import AddressesPublish
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health.wire.api import Judge, JudgeReply, Question
 from p2pledger.home.address_book import update_address_book
+from p2pledger.home.change_mark import last_change
 from p2pledger.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ConfigError, P2PLedgerError, PeerFault, Rejected, StoreError, Unavailable
@@ -86,10 +87,13 @@ class OwnNode:
 
     async def follow_state(self, name: str) -> None:
         """Keep a copy of the rows that decide accesses until cancelled. `name` tells this process from the others."""
-        self._copy = self.ledger.copy = StateCopy(
-            self.home.layout.root / FOLDER / f"{name}.db", home_copy_keys(self.home), self._connections
-        )
+        path, keys = self.home.layout.root / FOLDER / f"{name}.db", home_copy_keys(self.home)
+        self._copy = self.ledger.copy = StateCopy(path, keys, self._connections, last_change=self._last_change)
         await self._copy.follow()
+
+    def _last_change(self) -> int | None:
+        """Read the node's mark. One that it left here before it moved to another machine says nothing."""
+        return None if self.home.config.vault.own_node else last_change(self.home.layout)
 
     def _connections(self) -> Connections:
         return self.ledger.connections()

@@ -11,6 +11,8 @@ has replaced the key named "account".
 NODE_KEY_NAMES = ("consensus", "node")
 ORGANISATION_KEY_NAMES = ("account", "box")
 KEY_NAMES = (*NODE_KEY_NAMES, *ORGANISATION_KEY_NAMES)
+STATE_COPIES = "state-copies"
+"""The folder of the services' copies of the state, in a home or in a gateway's folder."""
 OPEN_PORT = "open-port"
 """A file in `Layout.vitals`. It exists if the collector last started with a port that is open to anybody."""
 
@@ -176,6 +178,11 @@ class Layout:
     @property
     def ports(self) -> Path:
         return self.root / "ports.json"
+
+    @property
+    def change_mark(self) -> Path:
+        """The last block with which the node has changed a row that the services copy (`change_mark.py`)."""
+        return self.root / STATE_COPIES / "last-change"
 
     @property
     def vault(self) -> Path:

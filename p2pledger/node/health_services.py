@@ -13,6 +13,7 @@ from p2pledger.health.key_release.share_census import SECRETS_MAX, Holdings
 from p2pledger.health.records import erasure
 from p2pledger.health.wire.api import NODE
 from p2pledger.home.home import Home
+from p2pledger.node.change_marker import ChangeMarker
 from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.client_port.server import Server
@@ -103,7 +104,15 @@ class HealthServices:
     def extend(self, server: LedgerServer) -> Server:
         """Return a server that answers the health application's requests as well as the ledger's."""
         parts = (server.engine, server.ledger, server.receipts, server.intake, server.reports)
-        return Server(*parts, self.releasing, self.depositing, reload=server.reload, compact=server.compact)
+        extended = Server(*parts, self.releasing, self.depositing, reload=server.reload, compact=server.compact)
+        self._rows = extended.rows
+        return extended
+
+    async def mark_changes(self) -> None:
+        """Keep the home's change mark, unless another copy of this node may execute blocks that this one never sees."""
+        home = self._home()
+        if not home.config.signer.at and home.spared is None:
+            await ChangeMarker(home.layout, home.card.organisation, self._rows).run()
 
     def start(self, nursery: trio.Nursery) -> None:
         """Start the tasks that keep a validator's key shares."""

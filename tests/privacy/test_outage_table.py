@@ -3,11 +3,12 @@
 import pytest
 
 from tests.privacy.harness.play import play
+from tests.privacy.oracle.consents import Consent
 from tests.privacy.oracle.queries import Create, Export, Search, Summary
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Fail, Wait
+from tests.privacy.oracle.steps import Ask, Case, Fail, Grant, Restart, Stop, Wait
 from tests.support.guide import Guide
 
 pytestmark = pytest.mark.slow
@@ -61,3 +62,14 @@ def test_each_task_works_as_the_table_says(row):
 
 def test_the_table_has_every_failure():
     assert [row[0] for row in _ROWS] == [*FAILURES]
+
+
+@pytest.mark.parametrize("restricts", [False, True])
+def test_services_that_start_in_an_outage_serve_unless_their_node_has_executed_a_change_since(restricts):
+    charts = (Chart("ann", OURS, "ann", True, True),)
+    records = (Record("Patient", "ann", "ann"), Record("Observation", "rec000x", "ann", day="2024-06-01"))
+    between = (Fail(None), Grant(Consent(1, "ann", "block", "dr-weber", ())), Wait(3), Fail("all nodes"))
+    stopped = (_RECENT, Fail("all nodes"), Wait(8), Stop(("gateway", "custodian")))
+    steps = (*stopped, *between * restricts, Restart(), Wait(2), _RECENT, TASKS["Break the glass"])
+    case = Case(State(Settings("overlay", "basic-normal", "trusting"), charts, records), steps)
+    assert [*map(_word, play(case).exchanges[1:])] == ["no" if restricts else "yes"] * 2

@@ -85,6 +85,12 @@ class RowFeed:
         self._blocks.clear()
         self._contracts = deciding_rows.contracts_read(self.history.state)
 
+    def last_change(self, member: bytes, since: int = 0) -> int:
+        """Return a height that a member's copy must have reached, if it has all changes up to `since`."""
+        selection = deciding_rows.MemberRows(member, self._contracts, self.history.state)
+        recent = takewhile(lambda block: block[0] > since, reversed(self._blocks))
+        return next((height for height, rows in recent if any(selection.include(*row) for row in rows)), self._floor)
+
     async def answer(self, account: AccountKey, request: FollowRows) -> RowChanges:
         """Answer one request. Raises Rejected with E_ROLE or E_STALE."""
         member, since = self._member_of(account, request.feed_pass), request.since

@@ -16,6 +16,7 @@ from msgspec import structs
 
 from p2pledger.client.requests import FAULTS
 from p2pledger.health.wire.copy_api import WAIT_MS_MAX, FeedPass, FollowRows, Row, RowChanges
+from p2pledger.home.layout import STATE_COPIES
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import AccountKey, ChainId, Millis
@@ -34,7 +35,7 @@ PASS_MS = 2 * AGE_MS_MAX
 RETRY_S = 0.5
 """Under a second, because a node that comes back may execute a restriction at once."""
 REOPEN_S = 5.0
-FOLDER, LOCK = "state-copies", "state copy"
+FOLDER, LOCK = STATE_COPIES, "state copy"
 _RENEW_PASS_MS, _SAVE_EVERY_MS = 3_600_000, 30_000
 _log = structlog.get_logger()
 
@@ -56,12 +57,15 @@ class StateCopy:
         keys: StoreKeys,
         connections: Callable[[], Connections],
         ask_custodian: AskCustodian | None = None,
+        last_change: Callable[[], int | None] = lambda: None,
     ) -> None:
+        """`last_change` reads the own node's mark (`home/change_mark.py`). A gateway cannot, and asks its custodian."""
+        self._last_change = last_change
         self._path, self._keys, self._connections, self._ask_custodian = path, keys, connections, ask_custodian
         self._feeds, self._progress = NodeFeeds(connections), CopyProgress()
         self._file: CopyFile | None = None
         self._has_watched = False
-        """Whether the copy has been confirmed since the start, or was already cut off before it."""
+        """Whether the copy has been confirmed since the start, or is known to have slept through no change."""
         self._synced_s, self._is_own_current = -inf, True
         self._syncing, self._syncs_begun, self._last_sync = trio.Lock(), 0, 0
         self.has_tried = trio.Event()
@@ -143,7 +147,7 @@ class StateCopy:
             self._path.touch(0o600)
         try:
             with closing(CopyFile(self._path, self._keys)) as file:
-                self._file, self._has_watched = file, file.progress.is_cut_off
+                self._file, self._has_watched = file, self._has_missed_nothing(file.progress)
                 self._progress = file.progress
                 while await self._follow_once():
                     if file.is_broken or not self._path.exists():
@@ -155,6 +159,14 @@ class StateCopy:
             self._file, self._synced_s = None, -inf
         _log.warning("state_copy_has_gap", height=self._progress.height)
         self._path.unlink()
+
+    def _has_missed_nothing(self, progress: CopyProgress) -> bool:
+        """Tell whether the service stopped in an outage, and its node has executed no change since.
+
+        The outage alone proves nothing, because the node may have come back and failed again.
+        """
+        changed = self._last_change() if progress.is_cut_off else None
+        return changed is not None and changed <= progress.height
 
     async def _follow_once(self) -> bool:
         """Wait for the next changes or page. Return False if the copy has a gap that no node can close."""

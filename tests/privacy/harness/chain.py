@@ -169,6 +169,7 @@ class Validator(TownNode, Holder):
     def __init__(self, chain: Chain, home: Home) -> None:
         Holder.__init__(self, chain, Keeper(chain, home.keys.node, home.validator), home.card.name)
         self.home, self.has_feed, self.is_lying = home, True, False
+        self._mark: int | None = None
         self.restart()
         chain.on_written.append(lambda *written: (self.leases.note(*written), self.rows.note(*written)))
 
@@ -178,6 +179,13 @@ class Validator(TownNode, Holder):
         clocks = lambda height: chain.headers[height - 1].time_ms, lambda: chain.now_ms
         self.leases = LeaseWatch(chain, self.next_block, lambda: chain.has_quorum, *clocks)
         self.rows = RowFeed(chain, self.next_block, lambda: chain.has_quorum, *clocks, chain.chain)
+
+    def last_change(self) -> int:
+        """Return the mark in this node's home. The other nodes go on while it is down, but its mark does not."""
+        return self.rows.last_change(self.home.card.organisation) if self._mark is None else self._mark
+
+    def set_down(self, *, is_down: bool) -> None:
+        self._mark = self.last_change() if is_down else None
 
     def outcome(self, place: int, data: bytes) -> tuple[int, Executed | Rejected]:
         if parse(data).body.expires_ms < self.chain.now_ms:

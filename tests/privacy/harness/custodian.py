@@ -82,7 +82,8 @@ class Custodian:
         nodes = sorted(nodes, key=lambda one: one.key != self.home.card.node)
         links = Links(nursery, chain.chain, nodes, self.wallet.account)
         self.ledger = TrustedLedger(chain.founding, links, self.wallet.account, ClientTimeouts(), now_s)
-        self.ledger.copy = StateCopy(folder / "copy.db", copy_keys(bytes(32), chain.chain), self.ledger.connections)
+        keys, mark = copy_keys(bytes(32), chain.chain), chain.validators[chain.homes.index(self.home)].last_change
+        self.ledger.copy = StateCopy(folder / "copy.db", keys, self.ledger.connections, last_change=mark)
         nursery.start_soon(self.ledger.copy.follow)
         replicas = Replicas(self.vault.store, [], node_key, chain.chain, 1, self.vault.can_open)
         own = {*own, AccountKey(console_key(self.wallet.custodian).public)}

@@ -291,6 +291,7 @@ class Installation:
 
     def _fail(self, outages: frozenset[Outage]) -> None:
         self.chain.has_quorum = "quorum" not in outages
+        self.chain.validators[0].set_down(is_down=bool(outages & {"node", "all nodes"}))
         for server in self.servers.values():
             server.outage = min(outages & {"upstream", "lookups", "incomplete", "wrong patient"}, default=None)
         for one in self.gateways:

@@ -1,7 +1,8 @@
 """A copy follows real client ports on virtual time, and is used only while nothing suggests that it lacks a change."""
 
 import sqlite3
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 from secrets import token_bytes
 from unittest.mock import patch
@@ -24,7 +25,10 @@ from p2pledger.health.deciding_rows import MemberRows
 from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.health.wire.copy_api import FeedPlace, FollowRows, RowChanges
+from p2pledger.home import change_mark
 from p2pledger.home.home import Home
+from p2pledger.home.layout import Layout
+from p2pledger.node.change_marker import ChangeMarker
 from p2pledger.node.client_port import row_feed
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.primitives.codec import encode
@@ -53,7 +57,7 @@ class Member:
     def __init__(self, network, nursery, path, homes=None):
         self.network, self.nursery, self.path = network, nursery, path
         self.chain = Chain(homes or founded("deny", True)[0])
-        self.accounts = self.chain.members
+        self.accounts, self.layout = self.chain.members, Layout(path.parent)
 
     async def connect(self):
         chain, account = self.chain, self.accounts[0]
@@ -63,7 +67,8 @@ class Member:
         self.ledger = TrustedLedger(chain.founding, links, account, ClientTimeouts(), machine.now_s)
 
     async def start(self):
-        self.copy, self._running = StateCopy(self.path, KEYS, self.ledger.connections), trio.CancelScope()
+        mark, self._running = partial(change_mark.last_change, self.layout), trio.CancelScope()
+        self.copy = StateCopy(self.path, KEYS, self.ledger.connections, last_change=mark)
         self.nursery.start_soon(self._follow)
         await trio.sleep(1)
 
@@ -74,6 +79,18 @@ class Member:
     async def stop(self):
         self._running.cancel()
         await trio.sleep(0.1)
+
+    @asynccontextmanager
+    async def node_marking(self):
+        """Keep the mark as the own node does, until it stops at the end of the block."""
+        self.layout.change_mark.parent.mkdir(exist_ok=True)
+        self.layout.ports.touch()
+        marker = ChangeMarker(self.layout, self.chain.homes[0].card.organisation, self.chain.validators[0].rows)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(marker.run)
+            await trio.sleep(1)
+            yield
+            nursery.cancel_scope.cancel()
 
     async def lose(self, ports):
         for port in ports:
@@ -228,15 +245,44 @@ def test_nodes_agree_up_to_the_lower_of_their_heights():
 
 @at_a_member
 async def test_a_copy_outlasts_its_nodes_and_a_restart_for_a_day(member):
-    await member.start()
-    key = member.restrict(member.ann)
-    await trio.sleep(0.1)
+    async with member.node_marking():
+        await member.start()
+        key = member.restrict(member.ann)
+        await trio.sleep(0.1)
+        member.restrict(member.patient("bob", member=1))  # The copy lacks these blocks, and needs none of their rows.
     await member.lose(NODE_PORTS)
     await member.stop()
     trio.lowlevel.current_clock().jump(AGE_MS_MAX / 1000 - 10)
     await member.start()
     assert member.has(key)
     await trio.sleep(10)
+    assert member.copy.view() is None
+
+
+@at_a_member
+async def test_a_copy_is_not_used_in_a_second_outage_if_its_node_has_executed_a_change_in_between(member):
+    async with member.node_marking():
+        await member.start()
+    await member.lose(NODE_PORTS)
+    await member.stop()
+    async with member.node_marking():
+        key = member.restrict(member.ann)
+    for _ in range(2):
+        await member.start()
+        assert member.copy.view() is None and member.copy.status.age_ms is None
+        await member.stop()
+    member.network.unreachable.clear()
+    await member.start()
+    assert member.has(key)
+
+
+@at_a_member
+async def test_a_copy_needs_a_confirmation_if_its_node_keeps_no_mark_in_this_home(member):
+    await member.start()
+    await member.lose(NODE_PORTS)
+    assert member.copy.view() is not None
+    await member.stop()
+    await member.start()
     assert member.copy.view() is None
 
 
