@@ -31,7 +31,7 @@ def list_or_remove(session: CommandContext, gateway: Stores, reviewed: Sequence[
 
 
 def _row(one: Contradiction) -> dict[str, Any]:
-    reason = "answered during an outage, and then denied or never decided"
+    reason = "answered during an outage, and then denied or never decided; a restriction may be newer than the answer"
     if one.revoked_ms is not None:
         reason = f"answered under a lease after the revocation at {instant(one.revoked_ms)}"
     return {
