@@ -38,6 +38,7 @@ from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.patients.link_lookups import FollowLinks, LinkLookups
 from p2pledger.custodian.patients.survey import SURVEY_EVERY_S, survey
 from p2pledger.custodian.reads.index_keeper import IndexKeeper
+from p2pledger.custodian.reads.lost_records import accepted_as_lost
 from p2pledger.custodian.reads.withheld import WithheldRows
 from p2pledger.custodian.service.database import custodian_of, office_location, open_stand_in, open_tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
@@ -592,12 +593,6 @@ def committed_roots(home: Home, most: int | None = None, custodian: bytes | None
         )
         own = ((key[1:], one.terms.root) for key, one in found if one.terms.custodian == custodian)
         return dict(islice(own, most))
-
-
-def accepted_as_lost(home: Home) -> set[str]:
-    """Return the ids, in hexadecimal, of the batches that `member losses --accept` has given up."""
-    file = home.layout.lost_batches
-    return set(file.read_text(errors="replace").split()) if file.exists() else set()
 
 
 async def require_fresh_state(ledger: LedgerClient, home: Home) -> None:

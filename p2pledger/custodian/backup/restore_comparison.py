@@ -22,7 +22,7 @@ from p2pledger.custodian.patients.enrolment_sender import TO_CONVERT
 from p2pledger.custodian.patients.index import MISSING, NAMES, IndexRows
 from p2pledger.custodian.patients.merges import TABLE as MERGES
 from p2pledger.custodian.patients.merges import MergeRows
-from p2pledger.custodian.reads.lost_records import RESTORES, LostRecords
+from p2pledger.custodian.reads.lost_records import RESTORES, LostRecords, accepted_as_lost
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.custodian.staff.account_marks import AccountMarks
 from p2pledger.custodian.staff.list_file import StaffListReader
@@ -269,10 +269,12 @@ class RestoreWatcher:
     def _compare_vault(self) -> None:
         if not self.home.state.is_dir():
             self.lost.is_due = self.lost.is_restore_uncompared()
-        elif self.lost.is_due or self.lost.is_restore_uncompared():  # A command may record a restore too.
+            return
+        if self.lost.is_due or self.lost.is_restore_uncompared():  # A command may record a restore too.
             self.lost.is_due = True
             self.lost.compare(self.home.card.organisation, self._open_state)
             self.lost.is_due = False
+        self.lost.note_accepted(accepted_as_lost(self.home))
 
     def _open_state(self) -> AbstractContextManager[StateView]:
         trio.from_thread.check_cancelled()  # The service must be able to stop during a long comparison.

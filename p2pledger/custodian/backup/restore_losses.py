@@ -25,13 +25,13 @@ from p2pledger.custodian.backup.restore_comparison import (
 )
 from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.consents.cards import Cards
-from p2pledger.custodian.daemon import accepted_as_lost, committed_batches, own_store
+from p2pledger.custodian.daemon import committed_batches, own_store
 from p2pledger.custodian.emergency.old_folder import CAPSULES
 from p2pledger.custodian.home_state import home_state
 from p2pledger.custodian.patients.enrolment_hold import merged_among, missing_patients
 from p2pledger.custodian.patients.index import NAMES, IndexRows, Person
 from p2pledger.custodian.patients.index import TABLE as PEOPLE
-from p2pledger.custodian.reads.lost_records import RESTORES
+from p2pledger.custodian.reads.lost_records import RESTORES, accepted_as_lost, has_noted_losses
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
 from p2pledger.custodian.staff.identity_rows import DEVICES, Enrolled
 from p2pledger.custodian.staff.list_file import StaffListReader, read_staff_file
@@ -136,7 +136,7 @@ def accept_losses(home: Home, tables: Tables) -> None:
     Backups and audits stop asking for the record batches that are missing now, and the staff list counts as it is.
     """
     restores = open_restores(tables)
-    if restores and (lost := _missing_batches(home)):
+    if (restores or has_noted_losses(home, tables)) and (lost := _missing_batches(home)):
         lines = "".join(f"{one}\n" for one in sorted({*lost, *accepted_as_lost(home)}))
         replace_file(home.layout.lost_batches, lines.encode())
     if restores:
@@ -156,8 +156,9 @@ def period_of(restores: Sequence[Restore]) -> str:
 def counted_losses(home: Home, tables: Tables, now_ms: int) -> list[Loss]:
     """Return what the chain shows to be missing now. Blocks, and raises ConfigError or StoreError."""
     losses, restores = [*_lost_blocks(home), *_lost_patients(home, tables)], open_restores(tables)
-    if restores and home.state.is_dir():
+    if (restores or has_noted_losses(home, tables)) and home.state.is_dir():
         losses += _lost_records(home)
+    if restores and home.state.is_dir():
         staff_file = home.layout.root / home.config.vault.staff
         with home_state(home) as state:
             identities = [*identities_of(home.card.organisation, state)]
@@ -266,7 +267,11 @@ def _missing_batches(home: Home) -> list[str]:
 def _lost_records(home: Home) -> Iterator[Loss]:
     if lost := _missing_batches(home):
         what = f"the vault lacks {counted(len(lost), 'record batch', 'record batches')} that the chain lists"
-        yield Loss(what, RECORDS.remedy, is_urgent=True, items=lost)
+        remedy = (
+            f"{RECORDS.remedy}. Until then, conditional writes create no record in those charts. If the batches are "
+            f"lost for good, run {_ACCEPT}"
+        )
+        yield Loss(what, remedy, is_urgent=True, items=lost)
 
 
 def _consents_during(restores: Sequence[Restore], identities: Sequence[Identity], state: StateView) -> list[Consent]:

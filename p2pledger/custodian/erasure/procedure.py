@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.client.ledger import LedgerClient, Receipt
-from p2pledger.custodian.daemon import accepted_as_lost, copies_of, own_store, replicas_of
+from p2pledger.custodian.daemon import copies_of, own_store, replicas_of
 from p2pledger.custodian.erasure.letters import erasure_of
 from p2pledger.custodian.erasure.rechecks import LOCK
 from p2pledger.custodian.erasure.replicas import prepare_order, require_batches, require_mounted_copies
@@ -27,6 +27,7 @@ from p2pledger.custodian.erasure.steps import (
 )
 from p2pledger.custodian.erasure.store_places import StorePlace
 from p2pledger.custodian.ingest.commit import patient_of
+from p2pledger.custodian.reads.lost_records import accepted_as_lost
 from p2pledger.custodian.service.database import open_locks
 from p2pledger.health.records.erasure import Erasure
 from p2pledger.home.home import Home

@@ -267,6 +267,15 @@ class ChartLists:
             return b""
         return DOUBT_MARK if await trio.to_thread.run_sync(self._lost.is_restore_uncompared) else b""
 
+    async def awaits_repair(self, pids: Collection[bytes]) -> bool:
+        """Return whether a repair may yet bring records back to these charts. Raises Unavailable or StoreError."""
+        if self._lost is None:
+            return False
+        lost = [one.batch_id for one in await self._lost_batches(pids)]
+        if lost and await trio.to_thread.run_sync(self._lost.awaited, lost):
+            return True
+        return await self._mark([]) == DOUBT_MARK
+
     async def _empty_stamp(self, judge: ReaderJudge, request: ListAllowed, terms: bytes) -> bytes:
         """Return the stamp of an empty list. Another member's gateway needs it to tell a loss from a refusal."""
         if not terms.startswith(LOSS_MARK) and await self._may_lack_all(request.pid):

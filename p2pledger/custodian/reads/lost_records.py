@@ -15,6 +15,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.records.batches import batch_of
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.versions import decode_version
+from p2pledger.home.home import Home
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.records.vault import Vault
 from p2pledger.state.view import StateView
@@ -22,6 +23,7 @@ from p2pledger.state.view import StateView
 RESTORES = "restores"
 """The table of the restores that the database has been through, which `restore_comparison` writes."""
 _TABLE = "lost batches"
+_ACCEPTED = "batches accepted as lost"
 _COMPARED, _COUNT = "last comparison of the vault", b"restores"
 _ROWS_AT_ONCE = 1_000_000
 """Bounds a comparison's memory, and how long it keeps the service's other tasks from the state.
@@ -48,12 +50,29 @@ class LostRecords:
     vault: Vault
     is_due: bool = False
     """Whether the service is waiting for a comparison, so that `of` may be incomplete."""
+    _accepted: set[str] | None = None
 
     def of(self, pids: Collection[bytes]) -> list[LostBatch]:
         """Return the batches that these charts still lack."""
         rows = sorted(self.tables.get_many(_TABLE, pids).values())
         noted = (one for data in rows for one in decode(tuple[LostBatch, ...], data, ROW_BYTES_MAX))
         return [one for one in noted if not self.vault.has_batch(one.batch_id)]
+
+    def awaited(self, batch_ids: Collection[bytes]) -> list[bytes]:
+        """Return those of these lost batches that the operator has not given up."""
+        accepted = self.tables.get_many(_ACCEPTED, batch_ids)
+        return [one for one in batch_ids if one not in accepted]
+
+    def note_accepted(self, accepted: set[str]) -> None:
+        """Copy the home's list of the batches that were given up to the database, where all machines find it."""
+        if accepted != self._accepted:
+            stored = {name for name, _ in self.tables.all(_ACCEPTED)}
+            wanted = {one.batch_id for one in _noted(self.tables) if one.batch_id.hex() in accepted}
+            if wanted != stored:
+                with self.tables.transaction() as rows:
+                    rows.delete(_ACCEPTED, stored - wanted)
+                    rows.put(_ACCEPTED, dict.fromkeys(wanted - stored, b""))
+            self._accepted = accepted
 
     def is_restore_uncompared(self) -> bool:
         """Return whether no service has compared the vault since the last restore."""
@@ -71,6 +90,7 @@ class LostRecords:
     def compare(self, organisation: bytes, open_state: _OpenState) -> None:
         """Note the organisation's batches that the chain has and the vault lacks."""
         restores, lost = self.tables.count(RESTORES), defaultdict[bytes, list[LostBatch]](list)
+        self._accepted = None  # The list may name batches that are noted only now.
         missing = self._absent(_batch_ids(organisation, open_state))
         while some := [*islice(missing, _ROWS_AT_ONCE)]:
             with open_state() as state:
@@ -94,6 +114,21 @@ class LostRecords:
                 current = next(stored, None)
             if current != batch_id:
                 yield batch_id
+
+
+def accepted_as_lost(home: Home) -> set[str]:
+    """Return the ids, in hexadecimal, of the batches that `member losses --accept` has given up."""
+    file = home.layout.lost_batches
+    return set(file.read_text(errors="replace").split()) if file.exists() else set()
+
+
+def has_noted_losses(home: Home, tables: Tables) -> bool:
+    """Return whether the last comparison has missed a batch that was not given up. It may be back by now."""
+    return bool({one.batch_id.hex() for one in _noted(tables)} - accepted_as_lost(home))
+
+
+def _noted(tables: Tables) -> list[LostBatch]:
+    return [one for _, data in tables.all(_TABLE) for one in decode(tuple[LostBatch, ...], data, ROW_BYTES_MAX)]
 
 
 def _batch_ids(organisation: bytes, open_state: _OpenState) -> Iterator[bytes]:

@@ -587,7 +587,7 @@ class CustodianDispatcher:
                 return await self._intake.part(request)
             case FindNumbered():
                 await self.patients.require_confirmed_merges(request.pid)  # They decide which charts are searched.
-                return await find_numbered(self._intake, self.filters.elements, request)
+                return await find_numbered(self._intake, self.filters.elements, self._lists, request)
             case _:
                 return await self._revise(request)
 

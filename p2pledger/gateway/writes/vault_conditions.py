@@ -36,7 +36,7 @@ from p2pledger.gateway.writes.stored import VERSION_CONFLICT, WriteRequest, meta
 from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.subjects import subjects_of
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
-from p2pledger.records.wire.custodian_wire import TakenRecord
+from p2pledger.records.wire.custodian_wire import MAY_MATCH_LOST, TakenRecord
 from p2pledger.service.http.errors import Fault, RequestError
 
 OLD_CUSTODIAN = Fault(405, "not-supported", "This write needs a newer vault service, with the extra 'gateway'.")
@@ -48,6 +48,11 @@ _UNSUPPORTED = Fault(
 )
 NOT_UPDATABLE = Fault(
     409, "conflict", "The matching record or its merged chart has no id that you can use. Nothing was stored."
+)
+_AWAITS_REPAIR = replace(
+    VAULT_FAULT,
+    text="The condition may match a record that the vault has lost, so nothing was stored. Send it again once the "
+    "operator has run 'p2pledger vault repair --restore', or else 'p2pledger member losses --accept'.",
 )
 _log = structlog.get_logger()
 
@@ -134,6 +139,8 @@ class VaultConditions:
         try:
             found = await self.directory.custodian.find_numbered(pid, kind, [value for _, value in numbers])
         except Rejected as error:
+            if error.detail.endswith(MAY_MATCH_LOST):
+                raise RequestError(_AWAITS_REPAIR, MAY_MATCH_LOST) from error
             raise RequestError(
                 OLD_CUSTODIAN if error.code is Code.E_FORMAT else VAULT_FAULT, error.code.name
             ) from error

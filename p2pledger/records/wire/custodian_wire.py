@@ -144,6 +144,8 @@ CANNOT_LABEL = "the label tables or the labelling program cannot be used"
 """Likewise, because of the label files."""
 LOST_SINCE = "these records are on the chain but not in the vault: run 'vault repair --restore'"
 """The detail of E_DUP for a repeated write whose records the vault has lost."""
+MAY_MATCH_LOST = "the condition may match a record that the vault has lost: run 'member losses'"
+"""The detail of E_DUP for a condition without a match, in a chart that waits for a repair."""
 
 
 class TakeIn(Record, frozen=True, tag=11):

@@ -8,7 +8,7 @@ from unittest.mock import Mock, create_autospec
 import pytest
 import trio
 
-from p2pledger.custodian.backup import restore_comparison
+from p2pledger.custodian.backup import restore_comparison, restore_losses
 from p2pledger.custodian.reads import lost_records
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.service.database import Tables
@@ -16,6 +16,7 @@ from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.records.versions import first_of
+from p2pledger.home.layout import Layout
 from p2pledger.records.version_history import Lineage, last_versions
 from tests.support.client.readers import CUSTODIAN
 from tests.support.health.world import PATIENT, PID
@@ -48,7 +49,7 @@ async def start_watcher(place, tables, monkeypatch):
     monkeypatch.setattr(restore_comparison, "home_state", lambda _: nullcontext(ward.chain.state))
     monkeypatch.setattr(restore_comparison, "compare", lambda *_: trio.lowlevel.checkpoint())
     monkeypatch.setattr(lost_records, "_ROWS_AT_ONCE", 1)
-    home = SimpleNamespace(state=place.hospital.folder, card=CUSTODIAN)
+    home = SimpleNamespace(state=place.hospital.folder, card=CUSTODIAN, layout=Layout(place.hospital.folder))
     watcher = restore_comparison.RestoreWatcher(
         lambda: place.hospital.ledger, home, tables, place.hospital.dispatcher.lost
     )
@@ -153,6 +154,50 @@ async def test_a_source_replaces_lost_corrections_which_stay_outdated_after_a_re
             assert len(Lineage(vault.chart(PID)).all_of(original.ref(0))) == count, "an erasure must reach them all"
         await put("82 kg")
         assert await values() == ["82 kg"]
+
+
+@pytest.mark.parametrize("end", ["repaired", "accepted"])
+async def test_a_conditional_write_waits_for_lost_records_that_it_could_match(tmp_path, monkeypatch, end):
+    async def put(text, number="k"):
+        record = finding("any", text, identifier=[{"system": "urn:lab", "value": number}])
+        del record["id"]
+        return await place.ask("PUT", f"Observation?identifier=urn:lab|{number}", record, **FEED)
+
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        vault, noted = place.hospital.ward.vault, place.hospital.dispatcher.lost
+        place.hospital.staff("dr-weber,physician,,", "feed,physician,,")
+        await place.take(finding("intact", identifier=[{"system": "urn:lab", "value": "intact"}]))
+        backup = {*vault.batches()}
+        assert (await put("6.9")).status_code == 201
+        (batch_id,) = {*vault.batches()} - backup
+        manifest = vault.sealed_manifest(batch_id)
+        vault.store.delete(batch_id)
+        noted.is_due = True
+        noted.tables.put(lost_records.RESTORES, restore_comparison.Restore(1, 1, 2, 2, is_accepted=True).row())
+        assert (await put("4.2")).status_code == 503, "nobody knows yet which charts have lost records"
+        await start_watcher(place, noted.tables, monkeypatch)
+        waits = await put("4.2")
+        assert waits.status_code == 503 and "member losses --accept" in waits.text
+        assert (await put("corrected", "intact")).status_code == 200
+
+        if end == "repaired":
+            vault.store.put(batch_id, manifest)
+        else:  # No restore is open, as when only the vault's volume was lost.
+            monkeypatch.setattr(restore_losses, "_missing_batches", lambda _: [batch_id.hex()])
+            restore_losses.accept_losses(SimpleNamespace(layout=Layout(place.hospital.folder)), noted.tables)
+            await start_watcher(place, noted.tables, monkeypatch)
+        assert [(await put(one)).status_code for one in ("4.2", "4.3")] == [200 if end == "repaired" else 201, 200]
+        assert len((await search(place, "Observation"))[0]) == 2
+
+
+def test_a_recorded_acceptance_ends_the_wait(tmp_path):
+    tables, batch_id = Tables(tmp_path / "office.db", CUSTODIAN), id16("batch")
+    lost = LostRecords(tables, None)
+    assert lost.awaited([batch_id]) == [batch_id]
+    tables.put("batches accepted as lost", {batch_id: b""})
+    assert lost.awaited([batch_id]) == []
+    lost.note_accepted(set())
+    assert lost.awaited([batch_id]) == [batch_id]
 
 
 @pytest.mark.parametrize("others", [[], [ALLERGY]], ids=["alone", "in a larger batch"])
