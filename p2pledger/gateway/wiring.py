@@ -101,6 +101,7 @@ from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.records.wire.naming_wire import CheckNaming, SignIn
 from p2pledger.service.database.keys import StoreKeys
 from p2pledger.service.database.store import Store
+from p2pledger.service.http.auth.saved_keys import SavedKeys
 from p2pledger.service.http.auth.tokens import Provider
 from p2pledger.service.http.client import client, get
 from p2pledger.service.http.errors import NO_PROVIDER, RequestError
@@ -435,7 +436,9 @@ def _provider(
     servers = [config.base.rstrip("/")]
     if config.mode == "overlay" and upstream is not None:
         servers.append(upstream.base)
-    return Provider(config.tokens, partial(_fetch_from_provider, http), setup.now_s, rules.programs, servers)
+    # `gateway check` keeps no copy, and must reach the provider itself.
+    saved = SavedKeys(setup.folder / state_copy.FOLDER, setup.copy_keys()) if setup.keeps_copy else None
+    return Provider(config.tokens, partial(_fetch_from_provider, http), setup.now_s, rules.programs, servers, saved)
 
 
 def _overlay(

@@ -14,6 +14,7 @@ import trio
 from joserfc import jwk, jws, jwt
 from joserfc.errors import JoseError, UnsupportedAlgorithmError
 
+from p2pledger.service.http.auth.saved_keys import Published, SavedKeys
 from p2pledger.service.http.auth.settings import TokensSection
 from p2pledger.service.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
 
@@ -21,6 +22,7 @@ TOKEN_CHARACTERS_MAX = 16 * 1024
 _RETRY_S = 10.0
 _REFRESH_S = 3600.0
 _DISCOVERY = "/.well-known/openid-configuration"
+_UNREADABLE = "the provider's discovery document or key set is malformed"
 _MALFORMED = (JoseError, ValueError, KeyError, TypeError, AttributeError, RecursionError)
 """The exceptions that json and joserfc raise for malformed input."""
 Fetch: TypeAlias = Callable[[str], Awaitable[bytes]]
@@ -30,8 +32,11 @@ Fetch: TypeAlias = Callable[[str], Awaitable[bytes]]
 class ProviderKeys:
     """Caches one identity provider's discovery document and signing keys."""
 
-    def __init__(self, config: TokensSection, fetch: Fetch, now_s: Callable[[], float]) -> None:
-        self._config, self._fetch, self._now_s = config, fetch, now_s
+    def __init__(
+        self, config: TokensSection, fetch: Fetch, now_s: Callable[[], float], saved: SavedKeys | None
+    ) -> None:
+        """Start with the `saved` keys. They are due to be fetched again, so they count only if that fails."""
+        self._config, self._fetch, self._now_s, self._saved = config, fetch, now_s, saved
         # Unknown header parameters are ignored unless they are critical (RFC 7515, section 4). PingFederate adds
         # `pi.atm`, and other providers add their whole certificate chain.
         self._registry = jws.JWSRegistry(algorithms=config.algorithms, strict_check_header=False)
@@ -41,6 +46,9 @@ class ProviderKeys:
         self._fetched_s = float("-inf")
         self._failure, self._generation = "", 0
         self._lock = trio.Lock()
+        if saved is not None and (published := saved.load(config, now_s())) is not None:
+            with suppress(RequestError):
+                self._discovery, self._keys = _parsed(published)
 
     async def discovery_document(self) -> Mapping[str, Any]:
         """Return the provider's discovery document. Raise NO_PROVIDER."""
@@ -101,16 +109,19 @@ class ProviderKeys:
                 return
             self._fetched_s = self._now_s()
             try:
-                self._discovery, self._keys = await self._download()
+                self._discovery, self._keys = _parsed(published := await self._download())
                 self._generation += 1
             except RequestError as failure:
                 self._failure = failure.reason
                 raise
+            if self._saved is not None:
+                with trio.CancelScope(shield=True):  # The file must not keep a key that has been withdrawn.
+                    await trio.to_thread.run_sync(self._saved.save, self._config, published)
 
-    async def _download(self) -> tuple[Mapping[str, Any], list[jwk.Key]]:
+    async def _download(self) -> Published:
         issuer = self._config.issuer
         try:
-            found = json.loads(await self._fetch(issuer.rstrip("/") + _DISCOVERY))
+            found = json.loads(discovery := await self._fetch(issuer.rstrip("/") + _DISCOVERY))
             address = str(found["jwks_uri"])
             if found["issuer"] != issuer:
                 raise RequestError(
@@ -118,12 +129,20 @@ class ProviderKeys:
                 )
             if not _is_trustworthy(address, issuer):
                 raise RequestError(NO_PROVIDER, "the provider's jwks_uri is not an https address")
-            keys = list(_signing_keys(json.loads(await self._fetch(address))["keys"]))
+            return Published(discovery, await self._fetch(address), int(self._now_s()))
         except _MALFORMED as error:
-            raise RequestError(NO_PROVIDER, "the provider's discovery document or key set is malformed") from error
-        if not keys:
-            raise RequestError(NO_PROVIDER, "the provider publishes no signing key of a supported type")
-        return found, keys
+            raise RequestError(NO_PROVIDER, _UNREADABLE) from error
+
+
+def _parsed(published: Published) -> tuple[Mapping[str, Any], list[jwk.Key]]:
+    """Return the discovery document and the signing keys. Raise NO_PROVIDER."""
+    try:
+        found, keys = json.loads(published.discovery), list(_signing_keys(json.loads(published.key_set)["keys"]))
+    except _MALFORMED as error:
+        raise RequestError(NO_PROVIDER, _UNREADABLE) from error
+    if not keys:
+        raise RequestError(NO_PROVIDER, "the provider publishes no signing key of a supported type")
+    return found, keys
 
 
 def _signing_keys(published: Iterable[Any]) -> Iterator[jwk.Key]:

@@ -18,6 +18,7 @@ from joserfc import jwt
 from joserfc.errors import ClaimError, MissingClaimError
 
 from p2pledger.service.http.auth.provider_keys import Fetch, ProviderKeys
+from p2pledger.service.http.auth.saved_keys import SavedKeys
 from p2pledger.service.http.auth.scopes import ScopeContext, Scopes
 from p2pledger.service.http.auth.settings import TokensSection
 from p2pledger.service.http.errors import BAD_TOKEN, NO_TOKEN, RequestError
@@ -86,6 +87,7 @@ class Provider:
         now_s: Callable[[], float],
         services: Collection[str] = (),
         servers: Collection[str] = (),
+        saved: SavedKeys | None = None,
     ) -> None:
         """Accept the tokens of the provider in `config`.
 
@@ -94,7 +96,7 @@ class Provider:
         """
         self._config, self._now_s, self._services = config, now_s, services
         self._servers = {url.rstrip("/") for url in servers}
-        self._keys = ProviderKeys(config, fetch, now_s)
+        self._keys = ProviderKeys(config, fetch, now_s, saved)
         self._accepted = LRUCache[tuple[int | None, bytes], tuple[float, Bearer]](_ACCEPTED_MAX)
         """When each valid token was checked, by the generation of the provider's keys and the token's hash.
 
