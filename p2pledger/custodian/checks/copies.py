@@ -1,5 +1,8 @@
 """`doctor`'s checks of the copies: the validators' copies of the logs, and this member's newest backup."""
 
+from contextlib import suppress
+from os import ST_RDONLY, statvfs
+from os.path import isdir, isfile, realpath
 from pathlib import Path
 
 import trio
@@ -55,14 +58,17 @@ async def check_log_copies(home: Home, ledger: LedgerClient | None, _now_ms: int
 
 
 async def check_last_backup(home: Home, _ledger: LedgerClient | None, now_ms: int) -> Checkup:
-    """Fail if the newest backup is overdue, was incomplete, or lacks a key that the home has now."""
+    """Fail if the newest backup is overdue or gone, was incomplete, or lacks a key that the home has now."""
     health = Checkup(home.card.name)
     try:
         if home.config.backup.to:
             _check_schedule(health, home, now_ms)
-            for path in await trio.to_thread.run_sync(_missing_files, home, abandon_on_cancel=True):
+            for path, is_gone in (await trio.to_thread.run_sync(_missing_files, home, abandon_on_cancel=True)).items():
                 remedy = "mount that folder again. If the file is lost, run 'p2pledger member backup'"
-                health.note(f"its newest backup needs {path}, which cannot be found from here", remedy)
+                if is_gone:
+                    health.fail(f"its newest backup cannot be restored, because {path} is gone", remedy)
+                else:
+                    health.note(f"its newest backup needs {path}, which cannot be found from here", remedy)
         last = read_last_backup(home.layout) or _unrecorded_backup(home)
         lacking = [] if last is None else keys_lacking(last.keys, home.layout.root)
     except (P2PLedgerError, OSError) as error:
@@ -130,14 +136,37 @@ def _check_schedule(health: Checkup, home: Home, now_ms: int) -> None:
         health.note("its first backup has not been made yet", "run 'p2pledger member backup', or wait a night")
 
 
-def _missing_files(home: Home) -> list[Path]:
-    """Return the newest vault backup's file, and the copy of its key, if they are not where they were written."""
-    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
-    if not sets:
-        return []
-    folders = Backups(home.layout.vault_backups).key_folders()
-    keys = [folder / sets[-1].set_id.hex() for folder in folders]
-    return [path for path in (sets[-1].path, *keys) if not path.is_file()]
+def _missing_files(home: Home) -> dict[Path, bool]:
+    """Return what the newest nightly backup lacks of its vault's file and key, each with whether it is surely gone."""
+    if not home.layout.vault_backups.is_dir():
+        return {}
+    backups, settings = Backups(home.layout.vault_backups), home.config.backup
+    root = Path(realpath(home.layout.root / settings.to))
+    nightly = [one for one in backups.sets() if one.path.parent == root / "vault"]
+    if not nightly:  # The folder is new, or has another name here.
+        return {one.path: False for one in backups.sets()[-1:] if not isfile(one.path)}
+    newest, folders = nightly[-1], backups.key_folders()
+    missing = {} if isfile(newest.path) else {newest.path: _is_gone(newest.path, root)}
+    if not any(isfile(folder / newest.set_id.hex()) for folder in folders):  # A folder of earlier backups lacks it.
+        named = Path(realpath(home.layout.root / settings.keys)) if settings.keys else root / "keys"
+        for folder in [named] if named in folders else folders:
+            missing[folder / newest.set_id.hex()] = _is_gone(folder / newest.set_id.hex(), folder)
+    return missing
+
+
+def _is_gone(file: Path, folder: Path) -> bool:
+    """Tell a file that has left a backup's folder, or whose volume has, from one that this process cannot see."""
+    try:
+        file.stat()
+    except FileNotFoundError:
+        # A container without the backup's volumes lacks these folders, or has them empty in its read-only image.
+        places = [folder] if folder.parent.parent == Path("/") else [folder, folder.parent]
+        with suppress(OSError):
+            for place in filter(isdir, places):
+                return any(place.iterdir()) or not statvfs(place).f_flag & ST_RDONLY
+    except OSError:
+        pass
+    return False
 
 
 def _unrecorded_backup(home: Home) -> LastBackup | None:

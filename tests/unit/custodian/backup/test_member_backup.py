@@ -1,11 +1,13 @@
 """One backup restores a whole member, a drill proves it, and an erasure still reaches it."""
 
 import json
+import os
 import shutil
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import count
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
@@ -333,19 +335,32 @@ def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
     assert is_uncompared(tables_of(Home.load(tmp_path / "older", {})))
 
 
-def test_doctor_says_when_the_nightly_backup_or_its_keys_are_out_of_reach(home, tmp_path):
-    backups, keys, root = tmp_path / "backups", tmp_path / "keys", home.layout.root
+def test_doctor_fails_if_the_nightly_backup_or_its_keys_are_gone_and_notes_what_it_cannot_see(home, tmp_path):
+    backups, keys, root = tmp_path / "disk" / "backups", tmp_path / "site" / "keys", home.layout.root
+    for one in backups, keys:
+        one.parent.mkdir()
+    Backups(home.layout.vault_backups).copy_keys_to(tmp_path / "keys of earlier backups")
     back_up(home, backups, "--keys", keys)
+    run("vault", "backup", "create", "--to", tmp_path / "stick", "--home", root)
+    shutil.rmtree(tmp_path / "stick")
     with (root / "config.toml").open("a") as config:
-        config.write(f'\n[backup]\nto = "{backups}"\n')
+        config.write(f'\n[backup]\nto = "{backups}"\nkeys = "{keys}"\n')
 
-    def notes():
-        return [one.reason for one in trio.run(check_last_backup, Home.load(root, {}), None, 0).remarks]
+    def faults_and_notes(folder):
+        found = trio.run(check_last_backup, Home.load(root, {}), None, 0)
+        return [[str(folder) in one.reason for one in some] for some in (found.findings, found.remarks)]
 
-    assert notes() == []
+    assert faults_and_notes(root) == [[], []]
     for folder in backups, keys:
         away = folder.rename(tmp_path / "away")
-        assert [str(folder) in one for one in notes()] == [True]
+        assert faults_and_notes(folder) == [[True], []], "the volume above it is not mounted"
+        folder.mkdir()
+        assert faults_and_notes(folder) == [[True], []], "its own volume is not mounted"
+        with patch("p2pledger.custodian.checks.copies.statvfs", return_value=Mock(f_flag=os.ST_RDONLY)):
+            assert faults_and_notes(folder) == [[], [True]], "a container's image"
+        shutil.rmtree(folder.parent)
+        assert faults_and_notes(folder) == [[], [True]], "another machine"
+        folder.parent.mkdir()
         away.rename(folder)
 
 
