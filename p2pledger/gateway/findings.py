@@ -12,14 +12,14 @@ from p2pledger.client.discovery import fetch_address_book
 from p2pledger.client.requests import FAULTS
 from p2pledger.client.validator_addresses import with_published_validators
 from p2pledger.gateway.code_sample import LabelCheck, inheritance_remarks
-from p2pledger.gateway.health import check_running
+from p2pledger.gateway.health import UPSTREAM_CHECK, check_main_types, check_running
 from p2pledger.gateway.store import gateway_stores
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway
 from p2pledger.service.database.checks import StoreFinding, StoreReport, examine
 
 
 def checks_route(setup: GatewaySetup, running: RunningGateway) -> Route:
-    """Return the route. It makes the checks of `gateway check`, apart from reading a whole chart."""
+    """Return the route. It makes the checks of `gateway check`, but only for a chart's main types."""
     labels = None
     if running.upstream is not None and setup.config.mode == "overlay":
         labels = LabelCheck(running.upstream, running.test_patient)
@@ -27,6 +27,8 @@ def checks_route(setup: GatewaySetup, running: RunningGateway) -> Route:
     async def answer(_: Request) -> Response:
         report = await trio.to_thread.run_sync(examine_store, setup, abandon_on_cancel=True)
         results = await check_running(setup, running)
+        if running.upstream is not None and setup.config.mode == "overlay" and results[UPSTREAM_CHECK] == "ok":
+            results |= await check_main_types(running.upstream, running.test_patient)
         found = [*findings_of(setup, report, results), *await _unused_nodes(setup, running)]
         if labels is not None and not any(one.is_fault for one in found):  # An outage must be reported in time.
             found += await labels.findings(running.rules.labels)

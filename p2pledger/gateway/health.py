@@ -47,10 +47,12 @@ from p2pledger.service.database.store import Store
 from p2pledger.service.http.client import get
 from p2pledger.service.http.errors import FHIR_JSON, RequestError
 
-_CHART_S, _WORKER_S = 60.0, 20.0
+_CHART_S, _WORKER_S, _SEARCH_S = 60.0, 20.0, 8.0
+_MAIN_TYPES = ("AllergyIntolerance", "Condition", "Encounter", "MedicationRequest", "Observation")
 _NOBODY = "p2pledger-check"
 """The patient id that is searched for if no test patient is configured."""
 STAFF_CHECK = "staff list (vault.staff there)"
+UPSTREAM_CHECK = "upstream server (overlay.upstream)"
 DATABASE_CHECK = "database (store.url)"
 Check = Callable[[], Awaitable[object]]
 
@@ -67,7 +69,7 @@ def checks(running: RunningGateway) -> Mapping[str, Check]:
         "journal": partial(_check_journal, running.stores),
     }
     if running.upstream is not None:
-        found["upstream server (overlay.upstream)"] = partial(_read_patient, running.upstream, running.test_patient)
+        found[UPSTREAM_CHECK] = partial(_read_patient, running.upstream, running.test_patient)
     if running.store.is_shared and running.label_tables.is_in_use:
         found["label tables (labels/)"] = partial(trio.to_thread.run_sync, running.label_tables)
     return found
@@ -151,6 +153,29 @@ async def _read_chart(upstream: Upstream, resource_types: Sequence[str], patient
     if failures := failures_among(found.warnings):
         hint = [] if patient else ["This was a made-up patient id; set overlay.test_patient to try a real one."]
         raise RequestError(NO_UPSTREAM, " ".join([*failures, *hint]))
+
+
+async def check_main_types(upstream: Upstream, patient: str) -> dict[str, str]:
+    """Search for the types that every chart needs, and return what is wrong with each that the server fails to list.
+
+    A refusal is no failure here: it is a lasting trait of the server, which `gateway check` reports.
+    """
+    found, briefly = dict[str, str](), upstream.limited(1)
+
+    async def search(kind: str) -> None:
+        try:
+            await briefly.records_of([kind], patient or _NOBODY, too_long=set())
+        except RequestError as failure:
+            if failure.fault.status >= 500:
+                raise
+
+    async def run(kind: str) -> None:
+        found[kind] = await _run_check(partial(search, kind), _SEARCH_S)
+
+    async with trio.open_nursery() as nursery:
+        for kind in _MAIN_TYPES:
+            nursery.start_soon(run, kind)
+    return {f"a search for {kind} (overlay.upstream)": found[kind] for kind in _MAIN_TYPES if found[kind] != "ok"}
 
 
 async def staff_report(setup: GatewaySetup) -> StaffReport | None:

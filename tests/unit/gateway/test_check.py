@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from p2pledger.custodian.staff.registration import Staff
+from p2pledger.gateway.findings import checks_route
 from p2pledger.gateway.health import check_gateway, may_miss_merges, run_checks
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.primitives.errors import Code, Rejected
@@ -48,6 +49,22 @@ async def test_check_reads_a_chart_and_the_staff_list(place: Place, monkeypatch:
     assert "refuses to list Goal records" in found.pop("a whole chart (overlay.test_patient)")
     assert "line 3: the column 'until'" in found.pop("staff list (vault.staff there)")
     assert {*found.values()} == {*(await run_checks(place.running)).values()} == {"ok"}
+
+
+async def test_doctor_fails_while_the_server_answers_only_for_patients(place, monkeypatch):
+    async def failing_searches(patient=""):
+        reply = await checks_route(place.setup, replace(place.running, test_patient=patient)).endpoint(None)
+        return [one["is_fault"] for one in json.loads(reply.body) if "a search for" in one["reason"]]
+
+    place.behind.put({"resourceType": "Patient", "id": "ann"})
+    for number in range(3):
+        place.behind.put({"resourceType": "Condition", "id": f"c{number}", "subject": {"reference": "Patient/ann"}})
+    assert await failing_searches("ann") == []
+    status = 400
+    refuse(monkeypatch, lambda url: None if "/Patient?" in url or url.endswith("/metadata") else status)
+    assert await failing_searches() == [], "some servers refuse a made-up id"
+    status = 500
+    assert await failing_searches() == [True] * 5
 
 
 async def test_check_notices_a_server_on_which_merges_may_be_missed(place, monkeypatch):
