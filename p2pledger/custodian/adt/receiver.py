@@ -4,7 +4,6 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
 from time import time
 from typing import NamedTuple, assert_never
 
@@ -17,7 +16,7 @@ from p2pledger.custodian.adt.message import Condition, Message, MessageRefused, 
 from p2pledger.custodian.adt.mllp import Frame
 from p2pledger.custodian.adt.patients import Death
 from p2pledger.custodian.adt.refusals import RefusedMessage, note_refusal
-from p2pledger.custodian.patients.admissions import Admissions
+from p2pledger.custodian.patients.admissions import Admissions, NumberUsedAgain
 from p2pledger.custodian.patients.enrolment import PatientRegistry
 from p2pledger.custodian.patients.enrolment_hold import EnrolmentHeld
 from p2pledger.custodian.patients.merges import TooManyMerged
@@ -66,22 +65,29 @@ class Receiver:
                 raise MessageRefused(Condition.DATA_TYPE_ERROR, text)
             message = await trio.to_thread.run_sync(decode_message, frame.data, self.settings.charset)
             changes = await trio.to_thread.run_sync(changes_of, message, self.settings, today)
-            is_in_doubt = await self._apply(message, changes)
+            doubt = await self._apply(message, changes)
         except MessageRefused as refusal:
-            entry = self._log(message, int(refusal.condition), str(refusal))
+            entry = self._entry(message, int(refusal.condition), str(refusal))
+            log.warning("adt_message_refused", control_id=entry.control_id, code=entry.condition, reason=entry.reason)
             if not isinstance(refusal.__cause__, StoreUnreachable):  # A second wait would only delay the answer.
                 await self._list(entry)
             return acknowledgement(message, refusal, self.now_s())
-        remarks = (one.death.remark for one in changes if isinstance(one, Update))
-        if remark := _MERGED_IN_DOUBT if is_in_doubt else next(filter(None, remarks), ""):
-            await self._list(self._log(message, 0, remark))
-        return acknowledgement(message, None, self.now_s(), remark)
+        ignored = next((one.death.remark for one in changes if isinstance(one, Update) and one.death.remark), "")
+        if doubt or ignored:
+            entry = self._entry(message, 0, doubt or ignored)
+            if doubt == _MERGED_IN_DOUBT:
+                log.warning("adt_merge_in_doubt", control_id=entry.control_id)
+            elif doubt:
+                log.warning("adt_number_in_doubt", control_id=entry.control_id, reason=doubt)
+            else:
+                log.warning("adt_field_ignored", control_id=entry.control_id, reason=ignored)
+            await self._list(entry)
+        return acknowledgement(message, None, self.now_s(), doubt or ignored)
 
-    async def _apply(self, message: Message, changes: Sequence[Change]) -> bool:
-        """Apply a message, and return whether it leaves two records merged in doubt. Raises MessageRefused."""
+    async def _apply(self, message: Message, changes: Sequence[Change]) -> str:
+        """Apply a message, and return a remark if it may be about the wrong patient. Raises MessageRefused."""
         try:
-            pids = await self._store(message, changes) if changes else ()
-            return len(pids) > 1 and await self.patients.has_doubtful_merge(pids)
+            return await self._store(message, changes) if changes else ""
         except MessageRefused:
             raise
         except EnrolmentHeld as error:  # Asking for a retry would hold up the messages about known patients too.
@@ -95,17 +101,29 @@ class Receiver:
             text = "the message could not be stored; send it again later"
             raise MessageRefused(Condition.APPLICATION_INTERNAL_ERROR, text) from error
 
-    async def _store(self, message: Message, changes: Sequence[Change]) -> Sequence[bytes]:
-        """Apply a message unless it was applied before, and return its pids. The chain may refuse it."""
-        receipt = self._receipt(message, changes)
+    async def _store(self, message: Message, changes: Sequence[Change]) -> str:
+        """Apply a message unless it was applied before, and return any remark. The chain may refuse it."""
+        receipt, remarks = self._receipt(message, changes), list[str]()
+
+        def apply(admissions: Admissions) -> list[bytes]:
+            pids = _apply_once(message, changes, receipt, admissions)
+            remarks[:] = admissions.remarks
+            return pids
+
         is_regrouping = any(isinstance(one, Merge | Separate) for one in changes)
         # Without the lock, another listener would accept a repetition while the chain is refusing the original.
         async with self.tables.locks.hold(APPLIED, receipt.name) if is_regrouping else nullcontext():
-            pids = await self.patients.apply(partial(_apply_once, message, changes, receipt))
+            try:
+                pids = await self.patients.apply(apply)
+            except NumberUsedAgain as error:
+                retired = error.pid
+                await self.patients.change(lambda patients: patients.merge_doubts.note_used_again(retired))
+                raise
             if is_regrouping and await self.patients.is_refused_by_chain(pids):
                 await self.patients.change(lambda patients: patients.rows.delete(APPLIED, [receipt.name]))
                 raise MessageRefused(Condition.OTHER_HL7_ERROR, _REFUSED_BY_CHAIN)
-        return pids
+        is_in_doubt = len(pids) > 1 and await self.patients.has_doubtful_merge(pids)
+        return _MERGED_IN_DOUBT if is_in_doubt else next(iter(remarks), "")
 
     def _receipt(self, message: Message, changes: Sequence[Change]) -> _Receipt:
         if not all(isinstance(one, Update) and one.death.is_deceased is None for one in changes):
@@ -114,17 +132,11 @@ class Receiver:
         name = sha256(encode((message.fingerprint(), sorted(self.settings.systems.items()))))
         return _Receipt(name, self.tables.now_ms() + UPDATES_KEPT_MS)
 
-    def _log(self, message: Message, condition: int, reason: str) -> RefusedMessage:
-        """Log a refusal, or with the condition 0 a remark, and return its entry for `adt refused`."""
+    def _entry(self, message: Message, condition: int, reason: str) -> RefusedMessage:
+        """Describe a refusal for `adt refused`, or with the condition 0 a remark."""
         sender, control_id, event = (
             message.checked_header(number).encode("ascii", "replace").decode() for number in (3, 10, 9)
         )
-        if condition:
-            log.warning("adt_message_refused", control_id=control_id, code=condition, reason=reason)
-        elif reason == _MERGED_IN_DOUBT:
-            log.warning("adt_merge_in_doubt", control_id=control_id)
-        else:
-            log.warning("adt_field_ignored", control_id=control_id, reason=reason)
         return RefusedMessage(int(self.now_s() * 1000), sender, control_id, event, condition, reason)
 
     async def _list(self, entry: RefusedMessage) -> None:

@@ -19,7 +19,7 @@ class RefusedMessage(Record, frozen=True):
     control_id: str
     event: str
     condition: int
-    """The error condition of the acknowledgement, or 0 if the message was accepted without one of its fields."""
+    """The error condition of the acknowledgement, or 0 if the message was accepted with a remark."""
     reason: str
 
 

@@ -17,10 +17,11 @@ from p2pledger.home.home import Home
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unavailable
 
 _CHANGING_CLAIMS = ("upn", "email", "preferred_username", "unique_name")
+_REVIEW = "have a clerk decide each pair, in the desk console or with 'p2pledger patient review'"
 
 
 async def check_people(home: Home, _ledger: LedgerClient | None, now_ms: int) -> Checkup:
-    """Fail while there are twins, services that name people differently, or accounts whose holder is in doubt."""
+    """Fail while there are twins, services that name people differently, or merges or accounts that are in doubt."""
     health = Checkup(home.card.name)
     if home.organisation_keys is not None:
         with suppress(ConfigError, StoreError):  # `check_store` reports these.
@@ -33,12 +34,12 @@ def _check(health: Checkup, home: Home, now_ms: int) -> None:
         return
     tables = open_tables(home, custodian_of(home))
     with tables.reading() as rows:
-        naming, twins = Naming.load(rows), EnrolmentRows(rows, custodian_of(home)).twins.count_undecided()
+        naming, patients = Naming.load(rows), EnrolmentRows(rows, custodian_of(home))
+        twins, merges = patients.twins.count_undecided(), patients.merge_doubts.count_undecided()
     if twins:
-        health.fail(
-            f"{counted(twins, 'patient seems', 'patients seem')} to have been enrolled twice",
-            "have a clerk decide each pair, in the desk console or with 'p2pledger patient review'",
-        )
+        health.fail(f"{counted(twins, 'patient seems', 'patients seem')} to have been enrolled twice", _REVIEW)
+    if merges:
+        health.fail(f"{counted(merges, 'merge', 'merges')} may have put two people's records into one chart", _REVIEW)
     if count := unsurveyed(tables):
         health.note(
             f"{counted(count, 'patient')} of an earlier release still need to be checked for twins",

@@ -19,8 +19,16 @@ from p2pledger.primitives.ids import Bytes16
 
 _AMBIGUOUS = "this identifier does not tell one patient from another; name the patient by a record number"
 _SOMEBODY_ELSE = (
-    "the patient with this number has another name and date of birth. Check the number, or send the corrected name in "
-    "an A08 first"
+    "the patient with this number has another name and date of birth. Check the number. Only if this is the same "
+    "person, send the corrected details in an A08 first"
+)
+_USED_AGAIN = (
+    "this record number was merged into another patient's chart, and stays hers. This patient needs a number of his "
+    "own, which is not merged with it; see 'p2pledger patient review'"
+)
+_OVERWRITES = (
+    "the patient with this number has another name, date of birth and national number. Check the number. If all three "
+    "were wrong, send an A08 without the national number first"
 )
 _TWO_PEOPLE = (
     "these two records differ in name, date of birth and national number. Check both record numbers. If they are one "
@@ -30,6 +38,18 @@ _KEPT_APART = (
     "these two records were separated after the backup from which this hospital was restored. If they are one person, "
     "the desk can merge them with 'p2pledger patient merge'"
 )
+# An ACK has 80 characters for a remark.
+_RENAMED = "two of name, date of birth and national number have changed; check the number"
+_RELEASED = "this number has left another patient's merge; see 'p2pledger patient review'"
+_NOT_MERGED = "not merged: the number in MRG stays in another patient's chart; tell the desk"
+
+
+class NumberUsedAgain(InvalidInput):
+    """A message gives a retired record number to somebody else. The caller lists that, since the refusal rolls back."""
+
+    def __init__(self, pid: bytes) -> None:
+        super().__init__(_USED_AGAIN)
+        self.pid = pid
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +59,8 @@ class Admissions:
     patients: EnrolmentRows
     contradicted: list[bytes] = field(default_factory=list)
     """The identities whose merge with an admitted record was undone or listed, because of that record's new details."""
+    remarks: list[str] = field(default_factory=list)
+    """Why the sender should check a record number, although the message is accepted."""
 
     def admit(self, record: PatientRecord) -> Bytes16:
         """Return a patient's pid, enrolling them if they are new. Raises EnrolmentHeld too."""
@@ -51,12 +73,13 @@ class Admissions:
         pid = self._by_number(record) if record.numbers else self._without_number(record)
         if pid is None and patients.hold.is_held():
             raise EnrolmentHeld
-        may_rename = record.is_correction and not is_placeholder(key[1])
-        if pid is not None and not may_rename and patients.details.of(pid).is_somebody_else(record.person):
-            raise InvalidInput(_SOMEBODY_ELSE)
+        if pid is not None:
+            self._check_person(pid, record, key)
         pid = pid or patients.new_pid(key)
         doubts, systems = patients.merge_doubts, record.national_systems
-        self.contradicted.extend(doubts.release_unused_number(pid, record.person))
+        if left := doubts.release_unused_number(pid, record.person):
+            self.contradicted.extend(left)
+            self.remarks.append(_RELEASED)
         before = doubts.particulars(pid, systems)
         self._update_identifiers(pid, record)
         patients.details.withdraw(pid, record.withdrawn_details if record.is_correction else frozenset())
@@ -65,29 +88,53 @@ class Admissions:
         patients.twins.check_numbers(pid, record.identifiers)
         return pid
 
+    def _check_person(self, pid: bytes, record: PatientRecord, key: Identifier) -> None:
+        """Refuse a message that describes somebody else, or remark on it. A correction is weighed like a merge."""
+        doubts, sent = self.patients.merge_doubts, _particulars(record)
+        is_somebody_else = self.patients.details.of(pid).is_somebody_else(record.person)
+        if is_somebody_else and doubts.is_retired_from_another(pid, record.person):
+            raise NumberUsedAgain(pid)
+        if is_somebody_else and (not record.is_correction or is_placeholder(key[1])):
+            raise InvalidInput(_SOMEBODY_ELSE)
+        if not record.is_correction:
+            return
+        on_file = doubts.of_group(pid, record.national_systems)
+        loses_name = is_somebody_else and not sent.is_identified
+        if on_file[0].is_identified and (loses_name or is_doubtful([sent], on_file)):
+            if are_two_people([sent], on_file):
+                raise InvalidInput(_OVERWRITES)
+            self.remarks.append(_RENAMED)
+
     def report_death(self, record: PatientRecord, evidence: bytes, day: str) -> Bytes16:
         """Note a patient's death, unless the number belongs to somebody of another name and birth."""
-        known = self.patients.own((record.numbers or record.identifiers)[0])
-        if known is not None and self.patients.details.of(known).is_somebody_else(record.person):
-            raise InvalidInput(_SOMEBODY_ELSE)
+        key = (record.numbers or record.identifiers)[0]
+        if (known := self.patients.own(key)) is not None:
+            self._check_person(known, replace(record, is_correction=False), key)
         pid = self.admit(record)
         self.patients.deaths.note(pid, evidence, day)
         return pid
 
     def merge(self, survivor: PatientRecord, duplicate: PatientRecord) -> list[bytes]:
         """Merge two records, and return their pids. If both have the same number, only other identifiers change."""
-        patients, systems = self.patients, survivor.national_systems
+        patients, doubts, systems = self.patients, self.patients.merge_doubts, survivor.national_systems
         # The message overwrites the survivor's details, which are somebody else's if her number is the mistyped one.
         holders = filter(None, map(patients.own, survivor.identifiers))
-        on_file = {one: [patients.merge_doubts.particulars(one, systems)] for one in holders}
-        sent = Particulars(survivor.person, [x for x in survivor.identifiers if x[0].removesuffix("/") in systems])
+        on_file = {one: [doubts.particulars(one, systems)] for one in holders}
         pid, others = self._identities(replace(survivor, is_correction=True), duplicate)
         for other in others:
             if patients.merges.is_kept_apart(pid, other):
                 raise InvalidInput(_KEPT_APART)
             if other not in (pid, *patients.merges.group(pid)):
-                self._weigh(pid, other, [sent, *on_file.get(pid, ())], systems)
+                if doubts.is_retired_from_another(other, survivor.person):
+                    if pid in on_file:
+                        raise NumberUsedAgain(other)
+                    doubts.note_used_again(other)  # The sender gives him a new number, as our refusal has advised.
+                    self.remarks.append(_NOT_MERGED)
+                    continue
+                self._weigh(pid, other, [_particulars(survivor), *on_file.get(pid, ())], systems)
             patients.decide(pid, other, is_merged=True)
+            if other != pid:
+                doubts.note_retired(other, pid)
         return [pid, *others]
 
     def _weigh(self, pid: bytes, other: bytes, survivor: Sequence[Particulars], systems: Collection[str]) -> None:
@@ -187,3 +234,8 @@ class Admissions:
                 review = Review(pid, holder, "earlier number" if is_earlier else "shared identifier", one)
                 patients.reviews.add(review, inherits=is_earlier)
             numbered.add(one[0].removesuffix("/"))
+
+
+def _particulars(record: PatientRecord) -> Particulars:
+    national = [one for one in record.identifiers if one[0].removesuffix("/") in record.national_systems]
+    return Particulars(record.person, national)

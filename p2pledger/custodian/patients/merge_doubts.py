@@ -5,7 +5,8 @@ Two leave a doubt, so the merge is carried out and listed, because a chart must 
 With all three, the records are two people.
 
 The evidence is weighed again when a merged record gets new details, because a hospital may give a number that it has
-merged away to another patient.
+merged away to another patient. That patient cannot get a chart of his own under the number, because the first
+patient's stored records, restrictions and keys name her by it. So a message that gives it to him is refused.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -23,6 +24,10 @@ if TYPE_CHECKING:
 
 TABLE = "doubtful merges"
 """A row for each pair of pids, the lower first, until a clerk confirms the merge or the two are separated."""
+RETIRED = "retired record numbers"
+"""For each identity that a message has merged away, the survivor's pid."""
+_USED_AGAIN = b"used again"
+"""The row in TABLE if the merge itself is not in doubt, but somebody else's records may have come in through it."""
 _DOUBTFUL, _CERTAIN = 2, 3
 _NAMELESS = frozenset(
     {"unknown", "unidentified", "anonymous", "doe", "trauma", "unbekannt", "inconnu", "inconnue"}
@@ -79,6 +84,33 @@ class MergeDoubts:
     def is_listed(self, pid: bytes, other: bytes) -> bool:
         """Return whether a doubt about two records is unsettled, even if they are apart now."""
         return self.patients.rows.get(TABLE, _key(pid, other)) is not None
+
+    def count_undecided(self) -> int:
+        """Return how many listed pairs wait for a clerk, including those that `release_unused_number` has parted."""
+        pairs = ((key[:16], key[16:]) for key, _ in self.patients.rows.all(TABLE))
+        return sum(self.has(pid, other) or other in self.patients.reviews.sources(pid) for pid, other in pairs)
+
+    def note_retired(self, pid: bytes, survivor: bytes) -> None:
+        """Remember which side of a merge the hospital has stopped using."""
+        self.patients.rows.delete(RETIRED, [survivor])
+        self.patients.rows.put(RETIRED, {pid: survivor})
+
+    def is_retired_from_another(self, pid: bytes, person: Demographics) -> bool:
+        """Return whether a record was merged away, and belongs to an identified patient who is not this person."""
+        if self.patients.rows.get(RETIRED, pid) not in self.patients.merges.neighbours(pid):
+            return False
+        described = [one for one in self.of_group(pid, ()) if one.is_identified]
+        return bool(described) and all(one.person.is_somebody_else(person) for one in described)
+
+    def note_used_again(self, pid: bytes) -> None:
+        """List a retired record's merge, because other systems may have filed somebody else's results under it."""
+        survivor = self.patients.rows.get(RETIRED, pid)
+        if survivor is not None and not self.is_listed(pid, survivor):
+            self.patients.rows.put(TABLE, {_key(pid, survivor): _USED_AGAIN})
+
+    def is_used_again(self, pid: bytes, other: bytes) -> bool:
+        """Return whether `note_used_again` is why a merge is listed."""
+        return self.patients.rows.get(TABLE, _key(pid, other)) == _USED_AGAIN
 
     def release_unused_number(self, pid: bytes, person: Demographics) -> list[bytes]:
         """Undo the merge of a record that is only a number, if its first details are somebody else's.

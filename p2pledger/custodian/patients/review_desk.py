@@ -37,7 +37,7 @@ class OpenReview:
     """Two records for a clerk to compare."""
 
     records: tuple[ComparedRecord, ComparedRecord]
-    reason: Reason | Literal["enrolled twice", "doubtful merge"]
+    reason: Reason | Literal["enrolled twice", "doubtful merge", "number used again"]
     identifier: Identifier | None
     shares_restrictions: bool
 
@@ -125,8 +125,12 @@ def _described(patients: EnrolmentRows, review: Review) -> OpenReview | None:
 
 def _doubtful_merge(patients: EnrolmentRows, pid: bytes, other: bytes) -> OpenReview | None:
     """Return None if the two are no longer merged."""
-    records = _compared(patients, pid), _compared(patients, other)
-    return OpenReview(records, "doubtful merge", None, True) if patients.merge_doubts.has(pid, other) else None
+    doubts, records = patients.merge_doubts, (_compared(patients, pid), _compared(patients, other))
+    if not doubts.has(pid, other):
+        return None
+    return OpenReview(
+        records, "number used again" if doubts.is_used_again(pid, other) else "doubtful merge", None, True
+    )
 
 
 def _compared(patients: EnrolmentRows, pid: bytes, shared: Sequence[Identifier] = ()) -> ComparedRecord:

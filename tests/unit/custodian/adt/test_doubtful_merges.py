@@ -4,10 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from p2pledger.custodian.adt.refusals import refused_messages
 from p2pledger.custodian.patients.merge_doubts import TABLE
 from p2pledger.custodian.patients.review_desk import ReviewDesk
 from p2pledger.records.wire.enrolment_wire import DetailedEntry
-from tests.support.custodian.adt_feed import MRN, Feed, message, mrg, pid
+from tests.support.custodian.adt_feed import MRN, NATIONAL, Feed, message, mrg, pid
 
 SMITH, JONES = ("Smith^Jane", "19500202", "N1"), ("Jones^Ada", "20010909", "N2")
 
@@ -103,6 +104,16 @@ async def describe(feed, way, number, person):
     return len(answer) > 3
 
 
+async def undecided(feed):
+    """Return the count for which `doctor` fails."""
+    return await feed.patients.read(lambda patients: patients.merge_doubts.count_undecided())
+
+
+async def name_of(feed, number):
+    known = await feed.pid(number)
+    return await feed.patients.read(lambda patients: patients.details.of(known).name)
+
+
 async def with_unused_number(folder):
     feed = await admitted(folder, SMITH)
     assert await feed.code(message("A40", segment(1, *SMITH), mrg("2"))) == "AA"
@@ -113,11 +124,12 @@ async def with_unused_number(folder):
 @pytest.mark.parametrize("national", ["N2", ""])
 async def test_an_unused_number_leaves_its_merge_when_somebody_else_gets_it(tmp_path, way, national):
     feed, smith, jones = await with_unused_number(tmp_path)
-    await describe(feed, way, 2, (*JONES[:2], national))
+    assert await describe(feed, way, 2, (*JONES[:2], national)) == (way != "Patient")
+    assert await undecided(feed) == 1
     assert not await feed.are_merged("1", "2") and await reasons(feed) == ["linked"]
     assert [await feed.patients.unconfirmed_group(one) for one in (smith, jones)] == [[jones], [smith]]
     assert await feed.code(message("A37", pid("1", name=""), pid("2", name=""))) == "AA"
-    assert (await reasons(feed), await feed.patients.unconfirmed_group(jones)) == ([], [])
+    assert (await reasons(feed), await feed.patients.unconfirmed_group(jones), await undecided(feed)) == ([], [], 0)
 
 
 async def test_the_merge_is_in_doubt_if_the_chain_refuses_to_release_the_number(tmp_path):
@@ -135,17 +147,16 @@ async def test_a_duplicate_that_is_described_only_after_its_merge_stays_merged(t
     assert await feed.are_merged("1", "2") and await reasons(feed) == []
 
 
-@pytest.mark.parametrize("way", ["A08", "Patient"])
-@pytest.mark.parametrize("number", [1, 2])
+@pytest.mark.parametrize(("way", "number"), [("A08", 2), ("Patient", 1), ("Patient", 2)])
 async def test_a_merge_is_listed_when_one_of_its_records_becomes_somebody_else(tmp_path, way, number):
     feed = await admitted(tmp_path, SMITH)
     assert await feed.code(message("A47", segment(2, *SMITH), mrg("1"))) == "AA"
     await store_patient(feed, number, *SMITH)
-    assert await describe(feed, way, number, JONES) == (way == "A08")
+    assert await describe(feed, way, number, (*JONES[:2], "")) == (way == "A08")
     assert await feed.are_merged("1", "2") and await reasons(feed) == ["doubtful merge"]
     await feed.patients.decide(await feed.pid("1"), await feed.pid("2"), is_merged=True)
     assert not await describe(feed, "A31", number, ("Jones^Adah", JONES[1], "")) and await reasons(feed) == []
-    assert await describe(feed, "A13", number, ("Roth^Bert", "19660606", "N3"))
+    assert await describe(feed, "A13", 2, ("Roth^Bert", "19660606", ""))
 
 
 @pytest.mark.parametrize("first", [("Smyth^Jane", "19500202", "N1"), ("Unknown^Female", "19700615", "")])
@@ -154,3 +165,76 @@ async def test_a_corrected_name_or_an_identified_arrival_raises_no_doubt(tmp_pat
     assert await feed.code(message("A47", segment(2, *first), mrg("1"))) == "AA"
     assert not await describe(feed, "A08", 2, SMITH)
     assert await feed.are_merged("1", "2") and await reasons(feed) == []
+
+
+async def renumbered(folder, first=SMITH):
+    feed = await admitted(folder, first)
+    assert await feed.code(message("A47", segment(2, *SMITH), mrg("1"))) == "AA"
+    return feed
+
+
+@pytest.mark.parametrize("first", [SMITH, ("Unknown^Female", "19700615", "")])
+@pytest.mark.parametrize("event", ["A01", "A08", "A40"])
+@pytest.mark.parametrize("national", ["N2", ""])
+async def test_a_retired_number_is_refused_to_somebody_else_who_can_be_moved_off_it(tmp_path, first, event, national):
+    feed, jones = await renumbered(tmp_path, first), (*JONES[:2], national)
+    name = await name_of(feed, "1")
+    _, answer, error = await feed.send(message(event, segment(1, *jones), mrg("9")))
+    assert answer[1] == "AE" and "number of his own" in error[-1]
+    assert (await name_of(feed, "1"), await reasons(feed), await undecided(feed)) == (name, ["number used again"], 1)
+    _, answer = await feed.send(message("A47", segment(3, *jones), mrg("1")))
+    assert answer[1] == "AA" and "not merged" in answer[3]
+    assert await feed.are_merged("1", "2") and await feed.patients.group(await feed.pid("3")) == []
+    await feed.patients.decide(await feed.pid("1"), await feed.pid("2"), is_merged=True)
+    assert (await reasons(feed), await undecided(feed)) == ([], 0)
+
+
+async def test_a_retired_number_is_free_after_a_separation(tmp_path):
+    feed = await renumbered(tmp_path)
+    assert await feed.code(message("A08", segment(1, *JONES))) == "AE205"
+    await feed.patients.decide(await feed.pid("1"), await feed.pid("2"), is_merged=False)
+    assert await describe(feed, "A08", 1, (*JONES[:2], "")) and not await describe(feed, "A08", 1, JONES)
+    assert (await name_of(feed, "1"), await undecided(feed)) == ("Jones, Ada", 0)
+
+
+async def test_she_can_still_use_her_retired_number_and_get_it_back(tmp_path):
+    feed = await renumbered(tmp_path)
+    assert not await describe(feed, "A03", 1, SMITH)
+    assert await feed.code(message("A47", segment(1, *SMITH), mrg("2"))) == "AA"
+    assert await feed.code(message("A08", segment(2, *JONES[:2], ""))) == "AE205"
+    assert await describe(feed, "A08", 1, (*JONES[:2], ""))
+
+
+# Corrections
+
+
+@pytest.mark.parametrize(
+    ("first", "has_remark"),
+    [
+        (("Unknown^Female", "19700615", "TEMP1"), False),
+        (("Miller^Jane", "19500202", "N1"), False),
+        (("Smith^Jane", "19500220", "N1"), False),
+        (("Smith^Jane", "19500202", "N9"), False),
+        (("Alpha^Whiskey", "19700615", ""), True),
+        (("Smith^Joan", "19500202", "N9"), True),
+    ],
+)
+async def test_a_correction_is_applied_with_a_remark_if_two_details_change(tmp_path, first, has_remark):
+    feed = await admitted(tmp_path, first)
+    assert await describe(feed, "A08", 1, SMITH) == has_remark
+    assert (await name_of(feed, "1"), len(refused_messages(feed.tables))) == ("Smith, Jane", has_remark)
+
+
+async def test_an_unidentified_arrival_does_not_overwrite_a_patient_without_a_remark(tmp_path):
+    assert await describe(await admitted(tmp_path, SMITH), "A08", 1, ("Unknown^Male", "19700615", ""))
+
+
+@pytest.mark.parametrize("event", ["A08", "A31", "A40"])
+@pytest.mark.parametrize("number", [1, 2], ids=["one record", "national number on the retired record"])
+async def test_a_correction_of_all_three_details_takes_two_messages(tmp_path, event, number):
+    feed = await (admitted(tmp_path, SMITH) if number == 1 else renumbered(tmp_path))
+    assert await feed.code(message(event, segment(number, *JONES), mrg("9"))) == "AE205"
+    assert await name_of(feed, str(number)) == "Smith, Jane"
+    assert await feed.pid("N1", NATIONAL) == await feed.pid("1")
+    assert await describe(feed, "A08", number, (*JONES[:2], "")) and not await describe(feed, "A08", number, JONES)
+    assert await feed.pid("N2", NATIONAL) == await feed.pid(str(number))
