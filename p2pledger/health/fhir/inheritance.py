@@ -443,7 +443,7 @@ def _bare_numbers(item: ExtractedResource) -> Iterator[tuple[str, str]]:
     for value, _ in item.derived(_objects):
         if isinstance(address := value.get("reference"), str) and "?" in address:
             path, _, query = address.partition("?")
-            yield from ((local_id(path), one) for one in parse_qs(query).get("identifier", ()) if "|" not in one)
+            yield from ((local_id(path), one) for one in _asked_for(query, "identifier") if "|" not in one)
 
 
 def _objects(item: ExtractedResource) -> list[tuple[Mapping[str, Any], str]]:
@@ -472,10 +472,16 @@ def _addressed(address: str, *, is_reference: bool) -> Iterator[tuple[str | None
     path, _, query = address.partition("?")
     parts = path.split("/_history/", maxsplit=1)[0].rsplit("/", 2)
     if query and is_reference:
-        asked = parse_qs(query)
-        yield from ((parts[-1], name) for key in ("_id", "identifier") for name in asked.get(key, ()))
+        yield from ((parts[-1], name) for key in ("_id", "identifier") for name in _asked_for(query, key))
     elif is_reference or parts[-2:-1] == ["Binary"]:
         yield (parts[-2] if len(parts) > 1 else None), local_id(path)
+
+
+def _asked_for(query: str, parameter: str) -> Iterator[str]:
+    """Yield each value of a condition's parameter as it stands, and each alternative in it without its escapes."""
+    for value in parse_qs(query).get(parameter, ()):
+        alternatives = (re.sub(r"\\(.)", r"\1", one) for one in re.findall(r"(?:\\.|[^,\\])+", value))
+        yield from dict.fromkeys((value, *alternatives))
 
 
 def identifiers_of(resource: Resource) -> Iterator[str]:

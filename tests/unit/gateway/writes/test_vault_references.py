@@ -64,6 +64,14 @@ async def test_a_result_inherits_from_a_retracted_visit_however_it_names_it(plac
     assert labelled_results(place) == [True, True]
 
 
+async def test_a_result_inherits_from_any_visit_that_its_condition_lists(place):
+    numbers = [{"system": "urn:visit", "value": one} for one in ("V", "2,1")]
+    await place.take(VISIT | HIV | {"id": "stay", "identifier": numbers})
+    for query in ("identifier=urn:visit|X,urn:visit|V", "identifier=X,V", "_id=x,stay", r"identifier=urn:visit|2\,1"):
+        await place.ask("POST", "Observation", finding("x", encounter=to(f"Encounter?{query}")), **FEED)
+    assert labelled_results(place) == [True] * 4
+
+
 async def test_a_result_inherits_from_a_visit_with_any_urn(place):
     for number, urn in enumerate(("urn:uuid:visit_1", "urn:oid:1.2.3")):
         links = (to(urn), to(f"Encounter?identifier={number}"))
