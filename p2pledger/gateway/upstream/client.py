@@ -245,7 +245,7 @@ class Upstream:
     async def capabilities(self) -> Mapping[str, Any]:
         """Return the CapabilityStatement, from the cache while the server is down. Raises NO_UPSTREAM without one."""
         stated = self._statement
-        if stated.known and trio.current_time() < stated.until_s:
+        if stated.known and (trio.current_time() < stated.until_s or stated.lock.locked()):
             return stated.known
         async with stated.lock:
             if trio.current_time() >= stated.until_s:
@@ -254,7 +254,7 @@ class Upstream:
                     with responses_within(time_left_s() / 4 if stated.known else inf):
                         stated.known, kept_s = (await self.read("metadata")).resource, _STATEMENT_S
                 except RequestError:
-                    kept_s = _STATEMENT_RETRY_S
+                    kept_s = _STATEMENT_S if stated.known else _STATEMENT_RETRY_S
                 stated.until_s = trio.current_time() + kept_s
         if not stated.known:
             raise RequestError(NO_UPSTREAM)

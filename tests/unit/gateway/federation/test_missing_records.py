@@ -167,3 +167,18 @@ def test_an_emergency_gets_the_partners_records_while_our_own_server_hangs(monke
     )
     for answer in answers:
         assert (answer.shown, "may be missing" in answer.text) == ([theirs], True), answer.text
+
+
+def test_a_slow_capability_statement_does_not_delay_every_search(monkeypatch):
+    refreshes = []
+
+    def seconds_for(kind):
+        if kind != "metadata" or trio.current_time() < 100:
+            return 0.05
+        refreshes.append(trio.current_time())
+        return 4
+
+    delay(monkeypatch, OURS, seconds_for)
+    ours, ask = record("AllergyIntolerance", 1, "ann"), Ask(DOCTOR, Everything("ann"))
+    answers = exchanges(Settings("merged", "basic-normal"), (ours,), ask, Wait(700), *[ask, Wait(15)] * 3)
+    assert (all(ours in one.shown for one in answers), len(refreshes)) == (True, 1)
