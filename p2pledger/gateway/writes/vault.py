@@ -96,6 +96,9 @@ T = TypeVar("T")
 _MALFORMED = Fault(
     400, "invalid", "The body must be a resource of the type in the URL, or a transaction of new records."
 )
+_NOT_IN_TRANSACTION = Fault(
+    400, "invalid", "A vault takes only new records in a transaction. Send updates alone, or in a Bundle of type batch."
+)
 _REFUSED = Fault(
     422, "invalid", "The vault refused these records. Each must be valid, and about a patient of this organisation."
 )
@@ -378,8 +381,10 @@ class VaultWriter:
         """
         sent = _read(_Transaction, data)
         new = [one for one in sent.entry if one.request.method == "POST"]
-        if sent.type != "transaction" or not new:
+        if sent.type != "transaction" or not sent.entry:
             raise RequestError(_MALFORMED)
+        if not new:
+            raise RequestError(_NOT_IN_TRANSACTION)
         updates = await self._check_replaced(query, data) if len(new) < len(sent.entry) else []
         created = iter(await self._create_all(query, new, await fingerprint(data, files), files))
         tags = [str((await self._revise(query, one)).tag) for one in updates]
@@ -417,7 +422,7 @@ class VaultWriter:
         for entry in (one for one in entries if one.request.method != "POST"):
             name = entry.request.url.removeprefix(f"{self.base}/").strip("/")
             if name not in patients or name in updates or entry.request.method == "DELETE":
-                raise RequestError(_MALFORMED)
+                raise RequestError(_NOT_IN_TRANSACTION)
             if not await self.versions.is_supported():
                 raise RequestError(_NO_VERSIONS)
             request = write_request(entry, VAULT, self.base or "")

@@ -98,6 +98,14 @@ async def test_a_result_may_name_a_visit_that_the_vault_does_not_have(place: Vau
     assert any(visit.encode() in one for one in stored(place))
 
 
+@pytest.mark.parametrize("first", [b"PUT", b"POST"])
+async def test_a_refused_transaction_of_updates_names_the_remedy(place: VaultPlace, first: bytes) -> None:
+    data = transaction(record("Condition"), record("Observation"), method="PUT").replace(b"PUT", first, 1)
+    with pytest.raises(RequestError) as ended:
+        await place.writing.transact(asked(place), data)
+    assert "batch" in ended.value.fault.text
+
+
 def test_a_gateway_of_vaults_says_that_it_takes_transactions() -> None:
     """And of which types it takes new versions."""
     (rest,) = json.loads(VAULT.capability_statement("https://fhir", "", {}))["rest"]
