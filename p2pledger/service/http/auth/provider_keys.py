@@ -21,6 +21,8 @@ from p2pledger.service.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
 TOKEN_CHARACTERS_MAX = 16 * 1024
 _RETRY_S = 10.0
 _REFRESH_S = 3600.0
+_SAVED_WAIT_S, _SAVED_RETRY_S = 1.5, 60.0
+"""While the saved keys are in use, a provider that hangs must delay neither readers nor `/readyz` for long."""
 _DISCOVERY = "/.well-known/openid-configuration"
 _UNREADABLE = "the provider's discovery document or key set is malformed"
 _MALFORMED = (JoseError, ValueError, KeyError, TypeError, AttributeError, RecursionError)
@@ -43,17 +45,19 @@ class ProviderKeys:
         self._registry.max_header_length = TOKEN_CHARACTERS_MAX
         self._keys: list[jwk.Key] = []
         self._discovery: Mapping[str, Any] = {}
-        self._fetched_s = float("-inf")
+        self._fetched_s = self._tried_s = float("-inf")
         self._failure, self._generation = "", 0
         self._lock = trio.Lock()
         if saved is not None and (published := saved.load(config, now_s())) is not None:
             with suppress(RequestError):
                 self._discovery, self._keys = _parsed(published)
+                self._fetched_s = min(published.fetched_s, now_s() - _RETRY_S)  # The hourly fetch keeps its time.
 
     async def discovery_document(self) -> Mapping[str, Any]:
         """Return the provider's discovery document. Raise NO_PROVIDER."""
         if not self._discovery:
             await self._refresh()
+        await self._replace_saved()
         return self._discovery
 
     @property
@@ -69,6 +73,7 @@ class ProviderKeys:
         elif self._now_s() - self._fetched_s >= _REFRESH_S:  # The provider may have withdrawn a key.
             with suppress(RequestError):
                 await self._refresh()
+        await self._replace_saved()
         keys = self._candidates(header)
         if not keys:
             raise RequestError(BAD_TOKEN, "the token is signed with a key that the provider does not publish")
@@ -108,15 +113,28 @@ class ProviderKeys:
                     raise RequestError(NO_PROVIDER, self._failure)
                 return
             self._fetched_s = self._now_s()
-            try:
-                self._discovery, self._keys = _parsed(published := await self._download())
-                self._generation += 1
-            except RequestError as failure:
-                self._failure = failure.reason
-                raise
-            if self._saved is not None:
-                with trio.CancelScope(shield=True):  # The file must not keep a key that has been withdrawn.
-                    await trio.to_thread.run_sync(self._saved.save, self._config, published)
+            await self._replace()
+
+    async def _replace_saved(self) -> None:
+        """If the provider has not answered since the start, wait briefly for a fetch, or try one that is due."""
+        if self._generation == 0:
+            with trio.move_on_after(_SAVED_WAIT_S), suppress(RequestError):
+                async with self._lock:
+                    if self._generation == 0 and self._now_s() - self._tried_s >= _SAVED_RETRY_S:
+                        await self._replace()
+
+    async def _replace(self) -> None:
+        """Take over what the provider publishes now, and save it. Hold the lock. Raise NO_PROVIDER."""
+        self._tried_s = self._now_s()
+        try:
+            self._discovery, self._keys = _parsed(published := await self._download())
+        except RequestError as failure:
+            self._failure = failure.reason
+            raise
+        self._fetched_s, self._generation = self._tried_s, self._generation + 1
+        if self._saved is not None:
+            with trio.CancelScope(shield=True):  # The file must not keep a key that has been withdrawn.
+                await trio.to_thread.run_sync(self._saved.save, self._config, published)
 
     async def _download(self) -> Published:
         issuer = self._config.issuer

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
+import trio
 from joserfc import jws
 from msgspec.structs import replace
 
@@ -22,11 +23,14 @@ async def down(_url):
     raise RequestError(NO_PROVIDER)
 
 
-async def status_after_start(folder, fetch, config=CONFIG, now_s=NOW_S, secret=SECRET):
+def bearer(config, now_s):
     claims = json.dumps({"iss": config.issuer, "aud": config.audience, "sub": "weber", "exp": now_s + 60})
-    token = jws.serialize_compact({"alg": "ES256", "kid": "new"}, claims, KEY)
+    return "Bearer " + jws.serialize_compact({"alg": "ES256", "kid": "new"}, claims, KEY)
+
+
+async def status_after_start(folder, fetch, config=CONFIG, now_s=NOW_S, secret=SECRET):
     try:
-        await Provider(config, fetch, lambda: now_s, saved=SavedKeys(folder, secret)).caller(f"Bearer {token}")
+        await Provider(config, fetch, lambda: now_s, saved=SavedKeys(folder, secret)).caller(bearer(config, now_s))
     except RequestError as failure:
         return failure.fault.status
     return 200
@@ -53,6 +57,53 @@ async def test_a_withdrawn_key_is_refused_at_once_and_does_not_come_back(tmp_pat
     assert await status_after_start(tmp_path, login.fetch) == 200
     login.keys.pop()
     assert [await status_after_start(tmp_path, one) for one in (login.fetch, down)] == [401, 503]
+
+
+async def test_a_restart_fetches_the_discovery_document_again_without_waiting_for_a_token(tmp_path):
+    async def sign_in_url(fetch):
+        provider = Provider(CONFIG, fetch, lambda: NOW_S, saved=SavedKeys(tmp_path, SECRET))
+        return (await provider.discovery_document())["authorization_endpoint"]
+
+    old, new = (Login(described={"authorization_endpoint": one}).fetch for one in ("old", "new"))
+    assert [await sign_in_url(one) for one in (old, down, new, down)] == ["old", "old", "new", "new"]
+
+
+async def test_no_token_is_checked_with_saved_keys_while_the_first_fetch_is_under_way(tmp_path, autojump_clock):
+    async def slowly(url):
+        await trio.sleep(0.5)
+        return await login.fetch(url)
+
+    async def refused():
+        with pytest.raises(RequestError, match="401"):
+            await provider.caller(bearer(CONFIG, NOW_S))
+
+    login = Login()
+    assert await status_after_start(tmp_path, login.fetch) == 200
+    login.keys.pop()
+    provider = Provider(CONFIG, slowly, lambda: NOW_S, saved=SavedKeys(tmp_path, SECRET))
+    async with trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(refused)
+
+
+async def test_a_withdrawn_key_ends_within_a_minute_of_the_providers_return(tmp_path, autojump_clock):
+    async def fetch(url):
+        return await (login.fetch(url) if now_s > NOW_S else trio.sleep_forever())
+
+    login, now_s = Login(), NOW_S
+    assert await status_after_start(tmp_path, login.fetch) == 200
+    login.keys.pop()
+    provider = Provider(CONFIG, fetch, lambda: now_s, saved=SavedKeys(tmp_path, SECRET))
+    with trio.fail_after(2):  # The provider hangs.
+        assert (await provider.caller(bearer(CONFIG, now_s))).subject == "weber"
+    now_s += 60
+    with pytest.raises(RequestError, match="401"):
+        await provider.caller(bearer(CONFIG, now_s))
+
+
+async def test_a_folder_that_cannot_be_written_costs_only_the_saved_keys(tmp_path):
+    (tmp_path / "file").touch()
+    assert [await status_after_start(tmp_path / "file", one) for one in (Login().fetch, down)] == [200, 503]
 
 
 def test_a_recorded_file_of_format_1_opens(tmp_path):
