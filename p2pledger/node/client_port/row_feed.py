@@ -85,8 +85,14 @@ class RowFeed:
         self._blocks.clear()
         self._contracts = deciding_rows.contracts_read(self.history.state)
 
+    def _notice_snapshot(self) -> None:
+        """Start again if the node has installed a snapshot, whose changes it does not know."""
+        if self._noted != self.history.executed:
+            self._start_at(self.history.executed)
+
     def last_change(self, member: bytes, since: int = 0) -> int:
         """Return a height that a member's copy must have reached, if it has all changes up to `since`."""
+        self._notice_snapshot()
         selection = deciding_rows.MemberRows(member, self._contracts, self.history.state)
         recent = takewhile(lambda block: block[0] > since, reversed(self._blocks))
         return next((height for height, rows in recent if any(selection.include(*row) for row in rows)), self._floor)
@@ -100,9 +106,8 @@ class RowFeed:
         is_fork = since is not None and self.time_of(seen) not in (None, since.time_ms)
         deadline = trio.current_time() + request.wait_ms / 1000
         while True:
+            self._notice_snapshot()
             height = self.history.executed
-            if self._noted != height:  # The node has installed a snapshot.
-                self._start_at(height)
             if is_fork or seen < self._floor:
                 return self._reply(request, height, None)
             page, rest = ((), None) if request.fill_from is None else self._page(member, request.fill_from)

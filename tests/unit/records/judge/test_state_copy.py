@@ -277,6 +277,14 @@ async def test_a_copy_is_not_used_in_a_second_outage_if_its_node_has_executed_a_
 
 
 @at_a_member
+async def test_the_mark_covers_a_snapshot_that_no_block_has_followed(member):
+    async with member.node_marking():
+        member.patch.setattr(member.chain, "on_written", [])
+        member.restrict(member.ann)
+    assert change_mark.last_change(member.layout) == member.chain.executed
+
+
+@at_a_member
 async def test_a_copy_needs_a_confirmation_if_its_node_keeps_no_mark_in_this_home(member):
     await member.start()
     await member.lose(NODE_PORTS)
