@@ -32,7 +32,7 @@ from p2pledger.custodian.erasure.rechecks import ErasureRepeater
 from p2pledger.custodian.erasure.service import ERASE_EVERY_S, Eraser
 from p2pledger.custodian.failover.failover import FailoverReplica
 from p2pledger.custodian.failover.replica_handover import FailoverUpdater
-from p2pledger.custodian.home_state import home_state
+from p2pledger.custodian.home_state import home_state, require_readable_state
 from p2pledger.custodian.naming.naming import check_at_start
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.patients.link_lookups import FollowLinks, LinkLookups
@@ -55,9 +55,8 @@ from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.home.address_book import read_address_book
 from p2pledger.home.config import UNLISTED, Address, Config
 from p2pledger.home.home import Home
-from p2pledger.home.home_lock import exclusive_lock, holder_of
+from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.network.port import ClientCounters
-from p2pledger.node.home.damage import GLANCE_S, require_sound_state
 from p2pledger.node.home.disk_space import has_room
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Refused, Rejected, StoreError, Unavailable
@@ -582,8 +581,7 @@ def committed_roots(home: Home, most: int | None = None, custodian: bytes | None
     custodian = custodian or home.card.organisation
     if not home.state.is_dir():
         return None
-    if holder_of(home.layout.lock) is None:  # Damage may be why the node is not running.
-        require_sound_state(home, GLANCE_S)
+    require_readable_state(home)
     lost = accepted_as_lost(home)
     with home_state(home) as snapshot:
         found = (

@@ -5,6 +5,8 @@ from contextlib import closing, contextmanager
 from threading import Lock
 
 from p2pledger.home.home import Home
+from p2pledger.home.home_lock import holder_of
+from p2pledger.node.home.damage import GLANCE_S, require_sound_state
 from p2pledger.node.storage.state_store import LmdbStateSnapshot, LmdbStateStore, height_of_store
 
 _OPEN = Lock()
@@ -23,6 +25,12 @@ def home_state(home: Home) -> Iterator[LmdbStateSnapshot]:
         store.snapshot() as state,
     ):
         yield state
+
+
+def require_readable_state(home: Home, within_s: float = GLANCE_S) -> None:
+    """Raise UnusableStore if the node is down and its state store is damaged, which could crash a reader. Blocks."""
+    if holder_of(home.layout.lock) is None:  # Damage may be why the node is not running.
+        require_sound_state(home, within_s)
 
 
 def stored_height(home: Home) -> int:

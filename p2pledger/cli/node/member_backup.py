@@ -249,6 +249,7 @@ def losses(connection: Connection, accept: bool, rolled_back: bool) -> None:
             rows.add_backup_mark(UNKNOWN_AGE)
     if is_uncompared(tables):
         connection.ask(connection.organisation().account, lambda ledger: compare(ledger, home, tables))
+    lost.compare_vault_if_restored(home, tables)
     restores, found = lost.open_restores(tables), lost.counted_losses(home, tables, now_ms())
     if not restores and not found:
         say("no restore has left anything to do")

@@ -6,6 +6,7 @@ shows to be missing, so a loss leaves their lists when it has been made good.
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -27,11 +28,17 @@ from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.daemon import committed_batches, own_store
 from p2pledger.custodian.emergency.old_folder import CAPSULES
-from p2pledger.custodian.home_state import home_state
+from p2pledger.custodian.home_state import home_state, require_readable_state
 from p2pledger.custodian.patients.enrolment_hold import merged_among, missing_patients
 from p2pledger.custodian.patients.index import NAMES, IndexRows, Person
 from p2pledger.custodian.patients.index import TABLE as PEOPLE
-from p2pledger.custodian.reads.lost_records import RESTORES, accepted_as_lost, has_noted_losses
+from p2pledger.custodian.reads.lost_records import (
+    RESTORES,
+    LostRecords,
+    accepted_as_lost,
+    has_noted_losses,
+    share_accepted,
+)
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
 from p2pledger.custodian.staff.identity_rows import DEVICES, Enrolled
 from p2pledger.custodian.staff.list_file import StaffListReader, read_staff_file
@@ -46,6 +53,7 @@ from p2pledger.home.files import read_text, replace_file
 from p2pledger.home.home import Home
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
+from p2pledger.records.vault import Vault
 from p2pledger.service.database.service_stores import service_stores
 from p2pledger.state.view import StateView
 
@@ -130,6 +138,19 @@ def open_restores(tables: Tables) -> list[Restore]:
     return [one for one in restores_of(tables) if not one.is_accepted]
 
 
+def compare_vault_if_restored(home: Home, tables: Tables) -> None:
+    """Find the batches that a restore has lost, unless that has been done. Blocks, and raises like `counted_losses`.
+
+    Conditional writes wait for this, and a vault service can do it only on a machine that has the node's state.
+    """
+    if home.state.is_dir() and tables.count(RESTORES) and not is_uncompared(tables):
+        lost = LostRecords(tables, Vault(own_store(home), custodian_of(home).box))
+        if lost.is_restore_uncompared():
+            require_readable_state(home)
+            lost.compare(home.card.organisation, partial(home_state, home))
+            share_accepted(tables, accepted_as_lost(home))
+
+
 def accept_losses(home: Home, tables: Tables) -> None:
     """Stop reporting the losses of all restores so far, except missing patients. Blocks, and raises StoreError.
 
@@ -139,6 +160,7 @@ def accept_losses(home: Home, tables: Tables) -> None:
     if (restores or has_noted_losses(home, tables)) and (lost := _missing_batches(home)):
         lines = "".join(f"{one}\n" for one in sorted({*lost, *accepted_as_lost(home)}))
         replace_file(home.layout.lost_batches, lines.encode())
+        share_accepted(tables, accepted_as_lost(home))
     if restores:
         with tables.transaction() as rows:
             trust_list(rows)
@@ -348,6 +370,7 @@ async def check_restore(home: Home, ledger: LedgerClient | None, now_ms: int) ->
         if await trio.to_thread.run_sync(is_uncompared, tables, abandon_on_cancel=True):
             health.fail("it was restored, and enrols nobody until it has been compared with the chain", _LATER)
             return health
+        await trio.to_thread.run_sync(compare_vault_if_restored, home, tables, abandon_on_cancel=True)
         losses = await trio.to_thread.run_sync(counted_losses, home, tables, now_ms, abandon_on_cancel=True)
         restores = await trio.to_thread.run_sync(open_restores, tables, abandon_on_cancel=True)
         dangers = await trio.to_thread.run_sync(_unverifiable, home, tables, abandon_on_cancel=True) if restores else []

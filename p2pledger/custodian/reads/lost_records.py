@@ -64,14 +64,9 @@ class LostRecords:
         return [one for one in batch_ids if one not in accepted]
 
     def note_accepted(self, accepted: set[str]) -> None:
-        """Copy the home's list of the batches that were given up to the database, where all machines find it."""
+        """Call `share_accepted` if the list or the lost batches have changed."""
         if accepted != self._accepted:
-            stored = {name for name, _ in self.tables.all(_ACCEPTED)}
-            wanted = {one.batch_id for one in _noted(self.tables) if one.batch_id.hex() in accepted}
-            if wanted != stored:
-                with self.tables.transaction() as rows:
-                    rows.delete(_ACCEPTED, stored - wanted)
-                    rows.put(_ACCEPTED, dict.fromkeys(wanted - stored, b""))
+            share_accepted(self.tables, accepted)
             self._accepted = accepted
 
     def is_restore_uncompared(self) -> bool:
@@ -120,6 +115,19 @@ def accepted_as_lost(home: Home) -> set[str]:
     """Return the ids, in hexadecimal, of the batches that `member losses --accept` has given up."""
     file = home.layout.lost_batches
     return set(file.read_text(errors="replace").split()) if file.exists() else set()
+
+
+def share_accepted(tables: Tables, accepted: set[str]) -> None:
+    """Add a home's list of the batches that were given up to the database, where all machines find it.
+
+    A row stays while its batch is lost, because the home of a standby node has no such list.
+    """
+    stored, lost = {name for name, _ in tables.all(_ACCEPTED)}, {one.batch_id for one in _noted(tables)}
+    wanted = {one for one in lost if one in stored or one.hex() in accepted}
+    if wanted != stored:
+        with tables.transaction() as rows:
+            rows.delete(_ACCEPTED, stored - wanted)
+            rows.put(_ACCEPTED, dict.fromkeys(wanted - stored, b""))
 
 
 def has_noted_losses(home: Home, tables: Tables) -> bool:

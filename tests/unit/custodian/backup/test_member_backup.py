@@ -18,11 +18,12 @@ from p2pledger.custodian.backup.restore_comparison import Comparison, is_uncompa
 from p2pledger.custodian.backup.restore_losses import check_restore, tables_of
 from p2pledger.custodian.backup.vault import Backups
 from p2pledger.custodian.checks.copies import check_backup_keys, check_last_backup
-from p2pledger.custodian.daemon import own_store
+from p2pledger.custodian.daemon import committed_batches, own_store
 from p2pledger.custodian.emergency.old_folder import CAPSULES
 from p2pledger.custodian.home_state import home_state, stored_height
 from p2pledger.custodian.ingest.seal import prepare_bundle
 from p2pledger.custodian.patients.index import PeopleTable, Person
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.staff.identity_rows import DEVICES
 from p2pledger.health.identity.membership import OrganisationKeyRotate
 from p2pledger.home.home import Home
@@ -333,6 +334,25 @@ def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
         (backups / name / file).unlink()
     run("member", "restore", backups, "--home", tmp_path / "older")
     assert is_uncompared(tables_of(Home.load(tmp_path / "older", {})))
+
+
+@pytest.mark.parametrize("first", ["doctor", "member losses"])
+def test_writes_stop_waiting_after_a_restore_although_no_vault_service_has_the_nodes_state(home, tmp_path, first):
+    back_up(home, tmp_path / "backups")
+    shutil.rmtree(tmp_path / "backups" / "keys")
+    run("member", "restore", tmp_path / "backups", "--home", tmp_path / "new")
+    restored = Home.load(tmp_path / "new", {})
+    lost, batches = LostRecords(tables_of(restored), None), committed_batches(restored)
+    with home_state(restored) as state:
+        Comparison(lost.tables, home.card.organisation, home.founding.chain, state).run(BackupMark(99, 2**41))
+    assert lost.is_restore_uncompared()
+    if first == "doctor":
+        trio.run(check_restore, restored, None, 0)
+        assert not lost.is_restore_uncompared() and lost.awaited(batches) == batches != []
+    run("member", "losses", "--accept", "--home", restored.layout.root)
+    assert not lost.is_restore_uncompared() and lost.awaited(batches) == []
+    lost.note_accepted(set())  # So does the vault service beside a standby node, whose home has no such list.
+    assert lost.awaited(batches) == []
 
 
 def test_doctor_fails_if_the_nightly_backup_or_its_keys_are_gone_and_notes_what_it_cannot_see(home, tmp_path):
