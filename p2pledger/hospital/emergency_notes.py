@@ -31,7 +31,7 @@ def open_note(
     noted = [one for one in summaries.newest_first((pid, *known.duplicates(pid))) if _passes(partial(check, one))]
     chosen = pid if is_exact or not noted else noted[0]
     if not check(chosen):
-        session.say("warning: this machine has no copy of the patient's consents, so they have not been checked")
+        session.say("warning: this machine has no current copy of the patient's consents, so it may have missed a ban")
     if chosen != pid:
         session.say(f"the patient has left this note under the merged identity {chosen.hex()}")
     for one in (one for one in noted if one != chosen):

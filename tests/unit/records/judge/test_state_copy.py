@@ -1,11 +1,12 @@
 """A copy follows real client ports on virtual time, and is used only while nothing suggests that it lacks a change."""
 
 import sqlite3
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, nullcontext
 from functools import partial
 from pathlib import Path
 from secrets import token_bytes
-from unittest.mock import patch
+from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
@@ -420,6 +421,28 @@ async def test_the_last_resort_obeys_a_ban_and_a_suspension_in_a_stopped_service
     (root / "office.db").write_bytes(b"x" * 4096)
     with pytest.raises(StoreError):
         answer(ann, doctor)
+
+
+@at_a_member
+async def test_the_last_resort_obeys_a_ban_that_only_the_nodes_store_has(member):
+    def opens(patient, stored_height):
+        state = SimpleNamespace(get=chain.state.get, scan=chain.state.scan, height=stored_height)
+        store = Mock(side_effect=StoreError("damaged")) if stored_height is None else partial(nullcontext, state)
+        known = LastKnownState(root / FOLDER, KEYS, tables, change_mark.last_change(member.layout), store)
+        return known.check_opening(patient.did, doctor, chain.now_ms)
+
+    chain, root, ann, ben = member.chain, member.path.parent, member.ann, member.patient("ben")
+    member.path, tables = root / FOLDER / "vault.db", Tables(root / "office.db", custodian_of(chain.homes[0]))
+    doctor = Wallet(sha256(b"weber")).at(ann.organisation)
+    async with member.node_marking():
+        await member.start()
+        await member.stop()
+        assert opens(ann, None), "a copy that lacks nothing needs no store"
+        chain.sign_and_commit(ann.signing, grant_consent(ann, doctor.did, (), ["TREAT"], 0, FOREVER_MS, btg="never")[0])
+    with pytest.raises(Rejected, match="emergency access"):
+        opens(ann, chain.executed)
+    mark = change_mark.last_change(member.layout)
+    assert [opens(ben, height) for height in (mark, mark - 1, 0, None)] == [True, False, False, False]
 
 
 def test_a_recorded_file_of_format_1_opens(tmp_path):
