@@ -54,6 +54,7 @@ _NOBODY = "p2pledger-check"
 STAFF_CHECK = "staff list (vault.staff there)"
 UPSTREAM_CHECK = "upstream server (overlay.upstream)"
 DATABASE_CHECK = "database (store.url)"
+TOO_SLOW = "no answer in time"
 Check = Callable[[], Awaitable[object]]
 
 
@@ -96,11 +97,11 @@ async def _run_check(check: Check, timeout_s: float) -> str:
         except RequestError as failure:
             return failure.reason or str(failure.__cause__ or "") or failure.fault.text
         except trio.TooSlowError:
-            return "no answer in time"
+            return TOO_SLOW
         except (P2PLedgerError, OSError) as error:
             return str(error.__cause__ or error) or type(error).__name__
         return "ok"
-    return "no answer in time"
+    return TOO_SLOW
 
 
 async def _check_nodes(running: RunningGateway) -> None:

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+from msgspec import structs
 
 from p2pledger.custodian.staff.registration import Staff
 from p2pledger.gateway.findings import checks_route
@@ -65,6 +66,21 @@ async def test_doctor_fails_while_the_server_answers_only_for_patients(place, mo
     assert await failing_searches() == [], "some servers refuse a made-up id"
     status = 500
     assert await failing_searches() == [True] * 5
+
+
+@pytest.mark.parametrize(("request_s", "is_fault"), [(10, True), (60, False)])
+async def test_a_slow_search_is_only_a_note_if_the_settings_allow_for_it(place, monkeypatch, request_s, is_fault):
+    request, config = Upstream._request, place.setup.config
+
+    async def answer(upstream, url):
+        if "/Observation?patient=" in url:
+            raise trio.TooSlowError
+        return await request(upstream, url)
+
+    monkeypatch.setattr(Upstream, "_request", answer)
+    config = structs.replace(config, limits=structs.replace(config.limits, request_s=request_s))
+    reply = await checks_route(replace(place.setup, config=config), place.running).endpoint(None)
+    assert [one["is_fault"] for one in json.loads(reply.body) if "a search for" in one["reason"]] == [is_fault]
 
 
 async def test_check_notices_a_server_on_which_merges_may_be_missed(place, monkeypatch):
