@@ -6,7 +6,7 @@ a document says which Binary it has, so documents are decrypted. That works for 
 
 import json
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
 from p2pledger.health.fhir.attachments import WITH_FILES, FileLinks, file_addresses, whole_file_id
@@ -37,21 +37,6 @@ def _files_of(vault: Vault, manifest: Manifest, entry: ManifestEntry, links: Map
     except Rejected:  # The record is lost or damaged, so its file may be any that came with it.
         return tuple(f"Binary/{one.resource_id}" for one in manifest.entries if one.resource_type == "Binary")
     return tuple(links.get(one, one) for one in file_addresses(resource))
-
-
-def files_only_of(
-    vault: Vault, manifests: Sequence[Manifest], refs: Collection[RecordRef], gone: Collection[RecordRef]
-) -> list[list[RecordRef]]:
-    """Return the records of each file that only these records have, apart from those `gone`. Raises StoreError."""
-    holding = records_of_files(manifests)
-    files = attached_files(vault, manifests) if holding else {}
-    in_use = {file for ref, links in files.items() if ref not in refs and ref not in gone for file in links.ids}
-    sources, found = {one.batch_id: one.sources for one in manifests}, defaultdict[str, dict[RecordRef, None]](dict)
-    for links in (files[ref] for ref in files if ref in refs):
-        for file in links.ids - in_use:
-            held = ((one, sources[one.batch_id].get(one.index, "")) for one in holding.get(file, ()))
-            found[file] |= dict.fromkeys(one for one, source in held if not links.means_another(file, source))
-    return [[*some] for some in found.values() if some]
 
 
 def records_of_files(manifests: Iterable[Manifest]) -> Mapping[str, Sequence[RecordRef]]:

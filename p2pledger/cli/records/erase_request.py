@@ -150,7 +150,7 @@ def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None)
 
 
 def _decider(connection: Connection) -> "ErasureDecider":
-    from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now
+    from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now, merged_now
     from p2pledger.custodian.erasure.versions import ErasurePlans
 
     vault = vault_of(connection, connection.organisation())
@@ -161,6 +161,7 @@ def _decider(connection: Connection) -> "ErasureDecider":
         lambda sent: submit(connection, *sent),
         partial(_all_erasures, connection),
         lambda pid: connection.ask(connection.organisation().account, lambda ledger: hidden_now(ledger, pid)),
+        lambda pid: connection.ask(connection.organisation().account, lambda ledger: merged_now(ledger, pid)),
     )
 
 

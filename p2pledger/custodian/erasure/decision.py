@@ -4,12 +4,14 @@ The custodian erases the records' other versions, and the files that only they h
 `versions.py`).
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.patients import patient_consents
+from p2pledger.client.patients import patient_consents, patient_status
 from p2pledger.client.plurals import counted
+from p2pledger.custodian.erasure.files import DocumentFiles
 from p2pledger.custodian.erasure.steps import EraseLetter, further_copies, indices_of, letters_of, parts_of
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
@@ -19,7 +21,6 @@ from p2pledger.health.records.erasure import EraseDecision, Erasure
 from p2pledger.health.vocabulary import ErasureBasis
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.records.attached_files import files_only_of
 from p2pledger.records.manifest import Manifest
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
@@ -30,6 +31,22 @@ async def hidden_now(ledger: LedgerClient, pid: bytes) -> Whole:
     """Return the visits and records that a patient hides from anybody, now or from a later date."""
     now_ms, denials = ledger.time.now_ms(), denials_of(await patient_consents(ledger, pid))
     return Whole.denied_by(one for one in denials if now_ms < one.source.terms.valid_to_ms)
+
+
+async def merged_now(ledger: LedgerClient, pid: bytes) -> list[bytes]:
+    """Return the identities that a patient is merged with."""
+    return [one.pid for one in (await patient_status(ledger, pid)).merged]
+
+
+class _Affected(NamedTuple):
+    """What a decision erases."""
+
+    leaving: list[RecordRef]
+    """Those of the requested records that are not kept."""
+    further: list[RecordRef]
+    """Their other versions, and the files that only they have."""
+    broken: Mapping[str, Sequence[RecordRef]]
+    """Those of the records that hold a file which is still needed, by the file's id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +61,8 @@ class ErasureDecider:
     """Returns a patient's erasure requests."""
     hidden_of: Callable[[bytes], Whole]
     """Returns what `hidden_now` does for a patient."""
+    merged_with: Callable[[bytes], Sequence[bytes]]
+    """Returns what `merged_now` does for a patient."""
 
     def refuse(self, erase_id: bytes, basis: ErasureBasis | None, reason: bytes | None = None) -> None:
         """Keep all the records."""
@@ -54,7 +73,8 @@ class ErasureDecider:
         self, letter: EraseLetter, kept: Collection[RecordRef], basis: ErasureBasis | None, reason: bytes | None = None
     ) -> Sequence[EraseLetter]:
         """Erase the records that are not `kept`, and return the further requests for their versions and files."""
-        erase_id, (leaving, versions) = letter.erase_id, self._affected(letter, kept)
+        erase_id, (leaving, versions, broken) = letter.erase_id, self._affected(letter, kept)
+        _require_no_broken_file(broken)
         self._require_nothing_uncovered(letter.pid, {*leaving, *versions})
         parts, salt = parts_of(leaving, self.batch_size), None if kept else letter.salt
         verdict = EraseDecision(erase_id, "partial" if kept else "accept", basis, parts, salt, reason)
@@ -82,7 +102,7 @@ class ErasureDecider:
 
     def remaining_copies(self, letter: EraseLetter, kept: Collection[RecordRef] = ()) -> list[RecordRef]:
         """Return the copies of the erased records that would remain, because nobody asked to erase them."""
-        leaving, versions = self._affected(letter, kept)
+        leaving, versions, _ = self._affected(letter, kept)
         return further_copies(self.vault, letter.pid, {*leaving, *versions})
 
     def batch_size(self, batch: bytes) -> int:
@@ -90,10 +110,7 @@ class ErasureDecider:
         manifest = self.vault.manifest(batch)
         return len(manifest.entries) + len(manifest.erased)
 
-    def _affected(
-        self, letter: EraseLetter, kept: Collection[RecordRef]
-    ) -> tuple[list[RecordRef], Collection[RecordRef]]:
-        """Return the records to erase, and their other versions and files."""
+    def _affected(self, letter: EraseLetter, kept: Collection[RecordRef]) -> _Affected:
         staying = set(kept)
         if unknown := staying.difference(letter.refs):
             raise InvalidInput(f"the request does not include record {min(map(str, unknown))}")
@@ -105,9 +122,11 @@ class ErasureDecider:
                 f"record {min(map(str, held))} is to be kept, but another version of it is not, and a record is "
                 "erased with all its versions. Keep all of them"
             )
-        going, gone = {*leaving, *versions}, self._decided(letter.pid, manifests)
-        files = (some for some in files_only_of(self.vault, manifests, going, gone) if staying.isdisjoint(some))
-        return leaving, [*versions, *(x for some in files for x in some if x not in going and x not in gone)]
+        going = {*leaving, *versions}
+        erased, pids = going | self._decided(letter.pid, manifests), (letter.pid, *self.merged_with(letter.pid))
+        files = DocumentFiles.of(self.vault, pids, going | staying, erased)
+        unused = [one for one in files.unused(staying) if one not in erased]
+        return _Affected(leaving, [*versions, *unused], files.broken(going, staying))
 
     def _decided(self, pid: bytes, manifests: Sequence[Manifest]) -> set[RecordRef]:
         """Return the records whose erasure is decided, although they may still be in the vault."""
@@ -133,3 +152,12 @@ class ErasureDecider:
     def _request_and_accept(self, letter: EraseLetter) -> list[Record]:
         parts = parts_of(letter.refs, self.batch_size)
         return [letter.request("custodian"), EraseDecision(letter.erase_id, "accept", None, parts, letter.salt)]
+
+
+def _require_no_broken_file(broken: Mapping[str, Sequence[RecordRef]]) -> None:
+    if broken:
+        raise InvalidInput(
+            "nothing was decided, because this erasure would destroy a file, or a part of one, that is to be kept or "
+            "that a remaining record needs. Keep it too, or have the patient request the file by itself: "
+            + "; ".join(f"Binary {file} ({', '.join(sorted(map(str, refs)))})" for file, refs in broken.items())
+        )

@@ -1,15 +1,29 @@
 """A document's files are erased with it, unless another record has them too (docs/reference/erasure.md)."""
 
+from collections.abc import Collection
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
-from p2pledger.records.attached_files import files_only_of
+from p2pledger.custodian.erasure.decision import ErasureDecider
+from p2pledger.custodian.erasure.steps import EraseLetter
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.vault import Vault
+from p2pledger.records.wholes import Whole
 from tests.support.health.world import PID
+from tests.unit.gateway.disclosure.test_care import admit
+from tests.unit.gateway.labels.test_belonging import record
+from tests.unit.gateway.labels.test_merged_labels import PIDS, under
 from tests.unit.gateway.labels.test_stay_copies import erase
 from tests.unit.gateway.vaults import vault_place
 from tests.unit.records.test_attached_files import BERG, TAL, file, letter
 from tests.unit.records.test_consent_reach import Chart
+
+A, B = "DocumentReference/a", "DocumentReference/b"
 
 
 @pytest.mark.slow
@@ -29,9 +43,70 @@ async def test_a_file_goes_with_its_last_letter(tmp_path: Path) -> None:
         assert files() == {"other"}
 
 
+@pytest.mark.slow
+async def test_a_file_stays_for_a_letter_in_a_merged_chart(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(letter("first", "Binary/scan"), file("scan"))
+        copy = letter("copy", "Binary/scan") | {"subject": {"reference": "Patient/twin"}}
+        await admit(place, tmp_path, "twin", [copy, *(under("twin", f"Flag/{name}") for name in "abc")])
+        await place.hospital.dispatcher.patients.decide(*PIDS.values(), is_merged=True)
+        await erase(place, tmp_path, "first", remaining=1)
+
+
+def refs(chart: Chart, *names: str) -> list[RecordRef]:
+    return [one.ref for name in names for one in chart.found(name)]
+
+
+def decide(chart: Chart, requested: list[RecordRef], kept: Collection[RecordRef] = ()) -> set[RecordRef]:
+    """Accept a request, and return what is erased beyond it."""
+    plans = Mock(of=lambda _: plans.keep.call_args.args[1] if plans.keep.called else ())
+    decider = ErasureDecider(chart.vault, plans, Mock(), lambda _: (), lambda _: Whole(), lambda _: ())
+    decider.accept(EraseLetter.of(chart.manifests[0].pid, requested), kept, "legal-hold" if kept else None)
+    return {ref for one in plans.of(b"") for ref in one.refs}
+
+
 def test_only_a_letters_own_file_is_erased_with_it() -> None:
-    letters = letter("a", "Binary/1"), letter("b", "Binary/1"), letter("c", f"{TAL}/Binary/2")
-    chart = Chart([*letters, file("1"), file("2")], source=BERG)
-    a, b, c = ([one.ref for one in chart.found(f"DocumentReference/{name}")] for name in "abc")
-    assert files_only_of(chart.vault, chart.manifests, a, b) == [[one.ref for one in chart.found("Binary/1")]]
-    assert not files_only_of(chart.vault, chart.manifests, c, [*a, *b])
+    chart = Chart([letter("a", "Binary/1"), letter("b", f"{TAL}/Binary/2"), file("1"), file("2")], source=BERG)
+    assert decide(chart, refs(chart, A, B)) == {*refs(chart, "Binary/1")}
+
+
+@pytest.mark.parametrize(
+    ("other", "stays"),
+    [
+        (record("Consent/form", sourceAttachment={"url": "Binary/1"}), True),
+        (record("Communication/message", payload=[{"contentReference": {"reference": "Binary/1"}}]), True),
+        (record("Composition/note", text={"div": '<div><img src="Binary/1"/></div>'}), True),
+        (record("Provenance/filing", target=[{"reference": "Binary/1"}, {"reference": A}]), False),
+    ],
+)
+def test_a_file_stays_for_any_record_that_needs_it(other: dict[str, Any], stays: bool) -> None:
+    chart = Chart([letter("a", "Binary/1"), file("1"), other])
+    assert decide(chart, refs(chart, A)) == (set() if stays else {*refs(chart, "Binary/1")})
+
+
+@pytest.mark.parametrize("damaged", ["a", "b"])
+def test_no_file_is_erased_by_a_guess_about_a_damaged_letter(damaged: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    chart, read = Chart([letter("a", "Binary/1"), file("1"), file("2")], [letter("b", "Binary/1")]), Vault.open_entry
+
+    def open_entry(vault: Vault, manifest: Manifest, entry: ManifestEntry) -> bytes:
+        if entry.resource_id == damaged:
+            raise Rejected(Code.E_COMMIT_MISMATCH, "damaged")
+        return read(vault, manifest, entry)
+
+    monkeypatch.setattr(Vault, "open_entry", open_entry)
+    assert not decide(chart, refs(chart, A))
+
+
+def test_a_decision_must_keep_the_file_of_a_remaining_letter() -> None:
+    chart = Chart([letter("a", "Binary/1"), letter("b", "Binary/1"), file("1")])
+    a, b, scan = refs(chart, A, B, "Binary/1")
+    for requested, kept in (([a, scan], []), ([a, b, scan], [b])):
+        with pytest.raises(InvalidInput, match=f"Binary 1 .{scan}"):
+            decide(chart, requested, kept)
+        assert not decide(chart, requested, [*kept, scan])
+    assert not decide(chart, [scan]) and not decide(chart, [a, b, scan])
+
+
+def test_a_second_copy_of_a_letter_and_its_file_can_be_erased() -> None:
+    chart = Chart(*([letter("a", "Binary/1"), file("1"), record(f"Flag/{name}")] for name in "xy"))
+    assert not decide(chart, refs(chart, A, "Binary/1")[::2])
