@@ -4,16 +4,19 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import httpx2
 import pytest
 
+from p2pledger.gateway.people.enrolment import UpstreamPatients
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, with_refiled_visits
 from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
 from p2pledger.health.fhir.editing import edited
 from p2pledger.health.fhir.kept_marks import as_former
 from p2pledger.health.fhir.refiled_visits import keep_protection, may_replace
+from p2pledger.primitives.errors import Unavailable
 from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.disclosure.test_upstream_consents import to
 from tests.unit.gateway.enrolling import hospital_in, person
@@ -139,6 +142,22 @@ async def test_a_duplicates_labelled_visit_on_a_fhir_server(tmp_path: Path, monk
         fill(place, person("ann"), person("twin"), *OF_THE_DUPLICATE)
         await hospital.directory("merge", "Patient/ann", "Patient/twin")
         await refile_under_survivor_and_check(partial(send, place, **program(place)), place.get)
+
+
+@pytest.mark.slow
+async def test_without_the_vault_service_only_a_merged_patients_visit_has_to_wait(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with hospital_in(tmp_path, monkeypatch, rules=4) as hospital:
+        place = hospital.place
+        fill(place, *map(person, ("ann", "twin", "ben")), *OF_THE_DUPLICATE)
+        await hospital.directory("merge", "Patient/ann", "Patient/twin")
+        write, of_ben = partial(send, place, **program(place)), {"subject": to("Patient/ben")}
+        assert (await write("POST", "Observation", record("Observation/x") | of_ben)).status_code == 201
+        await place.running.directory.copy.catch_up()
+        monkeypatch.setattr(UpstreamPatients, "enrol_for_read", AsyncMock(side_effect=Unavailable("it is down")))
+        answers = [await write("POST", "Encounter", one) for one in (visit("1") | of_ben, visit("labelled"))]
+        assert [one.status_code for one in answers] == [201, 503]
 
 
 @pytest.mark.slow
