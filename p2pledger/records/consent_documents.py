@@ -177,9 +177,12 @@ def _parts(scope: dict[str, Any], copies: tuple[bytes, ...]) -> list[dict[str, A
     return [{**scope, **nothing, name: scope[name][at : at + _NAMED_MAX]} for name, at in portions] + later
 
 
-def with_lasting(part: ChartPart, names: Names, element: str) -> tuple[ChartPart, ...]:
-    """Return a restriction's part, and those that cover what lasted into its period. Raises Rejected for too many."""
-    return part, *(ChartPart(**one) for one in _lasting(structs.asdict(part), names, element))
+def with_lasting(part: ChartPart, names: Names) -> tuple[tuple[ChartPart, ...], int]:
+    """Return a restriction's part and those for what lasted into its period, and how many records do not fit."""
+    scope = structs.asdict(part)
+    needed = [one for one in names.lasting if one.needs_naming(scope)]
+    further = _lasting(scope, replace(names, lasting=tuple(needed[:_LASTING_MAX])), "")
+    return (part, *(ChartPart(**one) for one in further)), len(needed[_LASTING_MAX:])
 
 
 def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict[str, Any]]:

@@ -24,6 +24,7 @@ from p2pledger.cli.consents.consent_options import (
 )
 from p2pledger.cli.consents.display import end_of
 from p2pledger.cli.consents.signing import Signing, preview_and_submit, read_card, signing_options, situation_with
+from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.health.consent.purposes import objected_to
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
@@ -200,7 +201,13 @@ def _period(part: "ChartPart", names: "Names | None") -> "tuple[ChartPart, ...]"
     if names is None or part.compartments:
         remedy = "add --names FILE from 'consent names'" if names is None else "use --class instead of --compartment"
         say(f"warning: a stay or other record that began before these months can stay visible. To hide it, {remedy}")
-    return (part,) if names is None else with_lasting(part, names, "--months")
+    parts, unlisted = ((part,), 0) if names is None else with_lasting(part, names)
+    if unlisted:
+        say(
+            f"warning: {counted(unlisted, 'record')} that began before these months will stay visible, because one "
+            "restriction cannot list so many. To hide them, have the custodian run 'record reseal --excluding MONTHS'"
+        )
+    return parts
 
 
 def _visits(references: tuple[str, ...], names: "Names | None") -> set[bytes]:

@@ -7,7 +7,7 @@ import pytest
 from p2pledger.cli.consents.restrictions import _parts
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
 from p2pledger.records.consent_names import Names, names_of
-from p2pledger.records.multi_month import lasting
+from p2pledger.records.multi_month import MultiMonthRecord, lasting
 from p2pledger.wallet.consents import Scope
 from tests.support.client.readers import CUSTODIAN
 from tests.support.health.world import DAY_MS, PID
@@ -51,3 +51,15 @@ async def test_in_a_vault_also_for_a_stay_that_is_filed_later(tmp_path: Path) ->
 def test_without_a_names_file_the_command_says_what_stays_visible(capsys: pytest.CaptureFixture[str]) -> None:
     assert parts_for_march(None) == (ChartPart(months=MARCH),)
     assert "add --names FILE" in " ".join(capsys.readouterr().err.split())
+
+
+@pytest.mark.slow
+async def test_too_many_lasting_records_do_not_prevent_the_restriction(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    many = [MultiMonthRecord((202202, 202203), one.to_bytes(16), None, (), (), None) for one in range(900)]
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(*STAYS[1:])
+        restrict_part(place, *parts_for_march(names_of(CUSTODIAN, PID, [*place.hospital.ward.vault.chart(PID)], many)))
+        assert shown(await place.ask("GET", "Encounter?patient=ann")) == {"before"}
+    assert "4 records that began before these months" in " ".join(capsys.readouterr().err.split())
