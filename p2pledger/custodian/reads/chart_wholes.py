@@ -243,7 +243,7 @@ def _wholes(stored: Sequence[_Stored], lineage: Lineage, handles: Mapping[str, b
             found.add(Whole(excluded.encounters).in_doubt(is_corrected=graph.is_corrected(place)))
         return found
 
-    marks = graph.hidden_with(by_name, by_visit)
+    marks = graph.hidden_with(by_name, by_visit, lambda one: one.is_in_doubt)
     _mark_possible_parts(stored, marks)
     wholes = {one.ref: found for one, found in zip(stored, marks, strict=True)}
     wholes |= {copy: wholes[ref] | by_name(places[ref]) for copy, ref in lineage.originals.items() if ref in places}

@@ -311,7 +311,8 @@ class _EntryBuilder(Value, frozen=True):
 
     def wholes(self, around: Surroundings) -> list[set[Whole]]:
         """Return the excluded visits and records that each record of a graph belongs to."""
-        return around.graph.hidden_with(partial(self._by_name, around), partial(self._by_visit, around))
+        by_name, by_visit = partial(self._by_name, around), partial(self._by_visit, around)
+        return around.graph.hidden_with(by_name, by_visit, lambda one: one.is_in_doubt)
 
     def entry(self, item: ExtractedResource, labels: Sequence[str], organisation: bytes) -> IndexEntry:
         resource_class, months = item.derived(_class_and_months)

@@ -183,15 +183,20 @@ class ChartGraph:
         named = self.records[place].targets(Tie.VISIT)
         return len({one for link in named for one in self._resolve(link) or [-1]}) > 1
 
-    def hidden_with(self, by_name: Callable[[int], set[M]], by_visit: Callable[[int], set[M]]) -> list[set[M]]:
-        """Return the exclusions that reach each record, given those that name it and those that name its `visits`."""
+    def hidden_with(
+        self, by_name: Callable[[int], set[M]], by_visit: Callable[[int], set[M]], is_doubt: Callable[[M], bool]
+    ) -> list[set[M]]:
+        """Return the exclusions that reach each record, given those that name it and those that name its `visits`.
+
+        `is_doubt` recognises the exclusion of a record that might belong to any of the excluded visits.
+        """
         places, (parts, followers, sourced) = range(len(self.records)), self._edges()
         # Excluding an Encounter as a single record does not exclude the visit.
         marks = [set() if self.records[one].kind == "Encounter" else set(by_name(one)) for one in places]
         independent = {*places}.difference(*parts.values())
         _spread(marks, parts, followers, independent)
         of_visits = [by_visit(place).union(*map(by_visit, self.orders(place))) for place in places]
-        new = [*enumerate(self._with_members(of_visits))]
+        new = [*enumerate(self._with_members(of_visits, is_doubt))]
         # A report that is hidden only by its results does not pass the exclusion of one of them on to the others.
         own = {place: self.members(place) for place, found in new if found and not of_visits[place]}
         parts = {whole: [x for x in some if x not in own.get(whole, ())] for whole, some in parts.items()}
@@ -204,8 +209,11 @@ class ChartGraph:
             new = [(place, found) for source, place in sourced if (found := (marks[source] & visits) - marks[place])]
         return marks
 
-    def _with_members(self, own: Sequence[set[M]]) -> list[set[M]]:
-        """Return each record's exclusions. A report or panel gains those of its results, if each of them has any."""
+    def _with_members(self, own: Sequence[set[M]], is_doubt: Callable[[M], bool]) -> list[set[M]]:
+        """Return each record's exclusions. A report or panel gains those of its results, if each of them has any.
+
+        If a result is hidden only in doubt, so is the report, and the reader is then told that something is missing.
+        """
         named = ((place, record.targets(Tie.MEMBER)) for place, record in enumerate(self.records))
         members = {place: [*map(self._resolve, some)] for place, some in named if some}
         marks, has_changed = [*own], True
@@ -213,6 +221,7 @@ class ChartGraph:
             has_changed = False
             for place, some in members.items():
                 found = [{mark for one in targets for mark in marks[one]} for targets in some]
+                found = [one for one in found if all(map(is_doubt, one))] or found
                 if all(found) and not all(one <= marks[place] for one in found):
                     marks[place], has_changed = marks[place].union(*found), True
         return marks

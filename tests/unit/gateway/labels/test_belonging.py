@@ -290,12 +290,34 @@ async def test_a_result_is_withheld_if_the_order_behind_its_order_cannot_be_look
         assert shown(await place.get("Observation?patient=ann&_id=stained,electrolytes,clear")) == {"clear"}
 
 
+PARTLY_UNCLEAR = [
+    record("Observation/hidden", encounter=OLD),
+    record("Observation/unclear", encounter={"display": "Ward 7"}),
+    record("DiagnosticReport/both", result=[to("Observation/hidden"), to("Observation/unclear")]),
+]
+
+
+async def test_a_report_is_withheld_in_doubt_if_one_of_its_results_is(place: Place) -> None:
+    place.patient("ann", *VISITS, *PARTLY_UNCLEAR)
+    await grant(place, permit(deny(**data("related", "Encounter/old"))))
+    answer = await place.get("DiagnosticReport?patient=ann")
+    assert not shown(answer) and IN_DOUBT in answer.text
+
+
+async def test_a_vault_withholds_such_a_report_in_doubt_too(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(*VISITS, *PARTLY_UNCLEAR)
+        restrict(place, "Encounter/old")
+        answer = await place.ask("GET", "DiagnosticReport?patient=ann")
+        assert not shown(answer) and IN_DOUBT in answer.text
+
+
 def test_a_report_hides_no_result_with_the_visit_of_another() -> None:
     """The two visits may be hidden from different readers."""
     results = [record("Observation/first", encounter=OLD), record("Observation/second", encounter=TODAY)]
     report = record("DiagnosticReport/both", result=[to("Observation/first"), to("Observation/second")])
     graph = ChartGraph([RecordTies.of(edited(one)) for one in (*results, report, *VISITS)], {})
-    marks = graph.hidden_with(lambda _: set[str](), lambda place: {*graph.visits(place)})
+    marks = graph.hidden_with(lambda _: set[str](), lambda place: {*graph.visits(place)}, lambda _: False)
     assert marks[:3] == [{"old"}, {"today"}, {"old", "today"}]
 
 
