@@ -211,5 +211,5 @@ def _reason(fault: Fault, source: ChartSource) -> str:
         return "it cannot carry out this search"
     is_gateway = isinstance(source.records, RemoteGatewayReader)
     if is_gateway and fault.status >= 429 and fault not in (NO_REMOTE_GATEWAY, TOO_SLOW):
-        return "it could not be asked, because a service of this hospital or the ledger is unavailable"
+        return "it could not be asked, because a service of this hospital or the ledger did not answer"
     return "it refuses the gateway's request" if fault.status < 429 else "it did not answer"
