@@ -225,8 +225,15 @@ class Oracle(Access):
             found[chart.id] = need = DUE if is_hers or not caller.is_patient else OPTIONAL
             for merge in self.merges(chart.id):
                 is_followed = not merge.has_vanished and not caller.patient and self._is_open(caller, chart.id)
-                found[merge.other(chart.id)] = min(need, self.duplicate_need(chart.site)) if is_followed else OPTIONAL
+                other = merge.other(chart.id)
+                found[other] = min(need, self.duplicate_need(chart.site)) if is_followed else OPTIONAL
+                if settings.finds_by_identifier and chart.site == OURS:  # Partners get the numbers of both.
+                    found = dict.fromkeys(self._at_partners(other), found[other]) | found
         return found
+
+    def _at_partners(self, chart: str) -> list[str]:
+        person = self.state.chart(chart).person
+        return [one.id for one in self.state.charts if one.person == person and one.site != OURS]
 
     def _is_open(self, caller: Caller, chart: str) -> bool:
         """Return whether the caller may see an ordinary record of this chart, if it has one."""
