@@ -30,6 +30,7 @@ from p2pledger.gateway.time_limits import time_left_s
 from p2pledger.gateway.upstream.client import is_outage, responses_within
 from p2pledger.gateway.upstream.notices import LINKS_UNKNOWN
 from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.fhir.pcf import FOREVER_MS
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import PeerFault, Unavailable
@@ -236,6 +237,11 @@ class MemberDirectory:
                 return await self._charts.find(DescribePatient(found))
             return await self._charts.find(DescribePatientOf(self.people, table_value(patient)))
         return pid, chart
+
+    def known_merges(self, patient: str) -> frozenset[bytes]:
+        """Return the pids that the copy of the state merges with a recently opened chart, without asking anybody."""
+        pid, state = self._cached_pid(table_value(patient)), None if self.copy is None else self.copy.view()
+        return frozenset(() if pid is None or state is None else (one.pid for one in status_of(pid, state).merged))
 
     def _cached_pid(self, patient: str) -> bytes | None:
         custodian = self.custodian

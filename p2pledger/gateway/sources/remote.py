@@ -299,7 +299,7 @@ class RemoteGatewayReader:
             chart = RemoteChart(pid or token_bytes(16), search_identity, part.ranking or Ranking.of(types[0], sort))
             shown = await chart.search(part)
         if shown is None:
-            was_found = self._found.pop(_visit(requester, patient), None)
+            was_found = self._found.pop(self._visit(requester, patient), None)
             # A closed chart that our table links must look like one that it does not link.
             is_linked = pid and not was_found and self.remote.identifiers
             if is_linked and not (await self._identity(patient, requester)).identifiers:
@@ -332,8 +332,13 @@ class RemoteGatewayReader:
         pid = await self.directory.pid_at(remote.organisation, remote.people, patient) if remote.people else None
         if pid is not None or not remote.identifiers:
             return pid
-        visit = _visit(exchange.requester, patient)
+        visit = self._visit(exchange.requester, patient)
         return self._found.get(visit) or await self._flights.run(visit, partial(self._find, query, exchange, patient))
+
+    def _visit(self, requester: Requester, patient: str) -> Hashable:
+        """Return the key of a match. One that was found by a duplicate's number must end with their separation."""
+        reader = requester.keys.account, requester.colleague, requester.purpose
+        return *reader, patient, self.directory.known_merges(patient)
 
     async def _identity(self, patient: str, requester: Requester) -> SharedIdentity:
         """Return what the other member finds a patient by. A failure is ours, and must not read as its refusal."""
@@ -357,7 +362,7 @@ class RemoteGatewayReader:
         if found.is_doubtful:
             raise RequestError(DOUBTFUL)
         if found.pid is not None:
-            self._found[_visit(requester, patient)] = found.pid
+            self._found[self._visit(requester, patient)] = found.pid
         return found.pid
 
     async def _search(self, search: _Search) -> IdentityPage | None:
@@ -464,10 +469,6 @@ class RemoteGatewayReader:
                 record, referenced=tuple(directory[one] for one in names if one in directory)
             )
         return records, warnings
-
-
-def _visit(requester: Requester, patient: str) -> Hashable:
-    return requester.keys.account, requester.colleague, requester.purpose, patient
 
 
 def _records(encoded: Sequence[bytes], resource_types: Collection[str]) -> tuple[list[ExtractedResource], list[str]]:

@@ -17,7 +17,7 @@ from tests.privacy.oracle.queries import Everything, Search, Summary
 from tests.privacy.oracle.readers import Caller, Scope
 from tests.privacy.oracle.records import OURS, THEIRS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Grant, Join, Wait
+from tests.privacy.oracle.steps import Ask, Case, Grant, Join, Part, Wait
 
 pytestmark = pytest.mark.slow
 DOCTOR, EMERGENCY = Caller("dr-weber"), Caller("dr-weber", purpose="BTG")
@@ -182,3 +182,12 @@ def test_a_slow_capability_statement_does_not_delay_every_search(monkeypatch):
     ours, ask = record("AllergyIntolerance", 1, "ann"), Ask(DOCTOR, Everything("ann"))
     answers = exchanges(Settings("merged", "basic-normal"), (ours,), ask, Wait(700), *[ask, Wait(15)] * 3)
     assert (all(ours in one.shown for one in answers), len(refreshes)) == (True, 1)
+
+
+def test_a_partners_records_leave_a_duplicates_chart_with_the_separation():
+    charts, theirs = (*CHARTS[:2], Chart("bob", OURS, "bob")), record("AllergyIntolerance", 1)
+    patients = (Record("Patient", one.id, one.id, site=one.site) for one in charts)
+    state = State(Settings("merged", "basic-normal", finds_by_identifier=True), charts, (*patients, theirs))
+    ask = Ask(DOCTOR, Search("AllergyIntolerance", "bob"))
+    steps = Join(Merge(1, "ann", "bob")), Wait(2), ask, Part(1), Wait(2), ask
+    assert [one.shown for one in play(Case(state, steps)).exchanges] == [[theirs], []]
