@@ -113,6 +113,7 @@ def test_a_calm_consortium_makes_a_key_and_refreshes_it(n: int) -> None:
     assert {(1, 0), (1, 1)} <= ceremonies.sharings
 
 
+@pytest.mark.long
 def test_whatever_happens_there_is_one_key_and_t_shares_of_it() -> None:
     """And it is worth the time: among a few seeds some come to a key in spite of everything."""
     reached = set()

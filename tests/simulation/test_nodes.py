@@ -52,6 +52,7 @@ def test_whole_nodes_keep_every_invariant(seed: int) -> None:
     assert min(result.heights) > 0 and result.receipts >= 4
 
 
+@pytest.mark.long
 def test_a_long_run_meets_upgrades_expiry_thinning_and_state_sync() -> None:
     """The faults force these situations, whatever the seed."""
     hazards = Hazards(power_cuts=1.0, damages_log=1.0, down_s=(0.05, 0.1))

@@ -24,10 +24,12 @@ FOUND = {
     "two-new-views-of-a-twin": "the observer forgot a second NEW-VIEW and blamed those who had entered by it",
 }
 """What each scenario file showed when it was saved."""
+LONG = {"asked-sooner-than-answered", "range-without-its-end"}
+NAMES = sorted(path.stem for path in SCENARIOS.glob("*.json"))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(path.stem for path in SCENARIOS.glob("*.json")))
+@pytest.mark.parametrize("name", [pytest.param(one, marks=pytest.mark.long) if one in LONG else one for one in NAMES])
 def test_it_stays_fixed(name: str) -> None:
     """One alone: p2pledger sim replay tests/simulation/scenarios/NAME.json."""
     assert FOUND[name]

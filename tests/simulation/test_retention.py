@@ -60,6 +60,7 @@ def demand_everything(node: SimNode) -> None:
             assert is_whole or height in archived, height
 
 
+@pytest.mark.long
 def test_blocks_go_into_archives_whatever_happens_in_between() -> None:
     """Nodes die between archive, state store and ledger; a member that keeps everything serves who comes back."""
     reached = Counter[str]()

@@ -114,6 +114,7 @@ def comes_back(world: World, crash: float) -> None:
 
 
 @pytest.mark.usefixtures("small_answers")
+@pytest.mark.long
 def test_who_was_away_takes_the_state_from_honest_peers() -> None:
     """The chain moves on, one of three peers lies, and nodes die between two answers; in the end all have the chain."""
     reached = Counter[str]()

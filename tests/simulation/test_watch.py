@@ -67,6 +67,7 @@ def test_a_member_that_is_away_is_named_and_the_rest_is_ready(tmp_path: Path) ->
         assert len(found) == 3, "once at each of the others"
 
 
+@pytest.mark.long
 def test_a_chain_that_stands_in_a_ceremony_says_why(tmp_path: Path) -> None:
     """Two of four stop for good while the first joint key is made: neither it nor any report gets through."""
     ward = Ward(tmp_path)

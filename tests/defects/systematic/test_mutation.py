@@ -51,7 +51,7 @@ def test_small_changes(source: str, expected: list[str]) -> None:
     assert said(source) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.extended("exhaustive")
 def test_every_mutant_has_a_name_of_its_own_and_another_code() -> None:
     """A mutant is planted in the function that it names, and is not the function that was there."""
     assert len(all_mutants()) == sum(len(mutants_of(module)) for module in modules())

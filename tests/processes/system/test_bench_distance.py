@@ -27,6 +27,7 @@ duration_s = 3
 """
 
 
+@pytest.mark.extended("remote")
 def test_no_answer_comes_before_the_packets_of_agreement_have_gone_their_way(tmp_path: Path) -> None:
     """PRE-PREPARE, PREPARE and COMMIT each cross 30 ms, so nothing is durable at a quorum within 90."""
     scenario, out = tmp_path / "far.toml", tmp_path / "out"

@@ -16,6 +16,7 @@ from tests.processes.hospital.readers import ward
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.extended("processes")
 def test_the_trial_prints_requests_that_work() -> None:
     """It tries each request before it prints it; curl gets the token from a file."""
     command = [sys.executable, "-m", "p2pledger", "gateway", "try", "--once"]
