@@ -704,10 +704,10 @@ class CustodianClient:
         return (await self.links.ask(self.address, GetBirthDate(Bytes16(pid)), BirthDate)).date
 
     async def identity(
-        self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None = None
+        self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None, is_alone: bool
     ) -> SharedIdentity:
         """Return a patient's identifiers in these systems and her birth date. Release 0.4.0 raises E_FORMAT."""
-        request = GetIdentity(Bytes16(pid), systems, on_server)
+        request = GetIdentity(Bytes16(pid), systems, on_server, is_alone)
         return (await self.links.ask(self.address, request, IdentityReply)).identity
 
     async def registration(self, pid: bytes) -> bytes:

@@ -58,14 +58,20 @@ class SharedIdentities:
         return identity if identity.identifiers else SharedIdentity()
 
     async def in_systems(
-        self, pid: bytes, systems: Collection[str], on_server: Sequence[Identifier] | None = None
+        self,
+        pid: bytes,
+        systems: Collection[str],
+        on_server: Sequence[Identifier] | None = None,
+        *,
+        is_alone: bool = False,
     ) -> SharedIdentity:
         """Like `of`, but for these systems and in their spelling. A gateway can share others with each member.
 
         `on_server` has the identifiers in her Patient resource, if a gateway has just read that from its FHIR server.
+        `is_alone` leaves out those of her merged identities.
         """
         spelt = {one.removesuffix("/"): one for one in systems}
-        found, born = await trio.to_thread.run_sync(self._of_person, pid, spelt.keys(), on_server)
+        found, born = await trio.to_thread.run_sync(self._of_person, pid, spelt.keys(), on_server, is_alone)
         return SharedIdentity(tuple((spelt[system], value) for system, value in found[:IDENTIFIERS_MAX]), born)
 
     async def birth_date(self, pid: bytes) -> str:
@@ -114,7 +120,7 @@ class SharedIdentities:
                 await self._index_new()
 
     def _of_person(
-        self, pid: bytes, systems: Collection[str], on_server: Sequence[Identifier] | None
+        self, pid: bytes, systems: Collection[str], on_server: Sequence[Identifier] | None, is_alone: bool
     ) -> tuple[list[Identifier], str]:
         """Return the identifiers of a patient and of those merged with her. The table serves while the vault fails."""
         with self._tables.reading() as rows:
@@ -128,7 +134,8 @@ class SharedIdentities:
             except (StoreError, Rejected, Unavailable) as error:
                 known.append(self._compared(one, {}))
                 failure = error
-        found = dict.fromkeys(one for numbers, _ in known for one in numbers.certain if one[0] in systems)
+        counted = known[:1] if is_alone else known
+        found = dict.fromkeys(one for numbers, _ in counted for one in numbers.certain if one[0] in systems)
         # The other hospital compares birth dates, so a second registration on the server need not close its chart.
         listed = _usable(on_server or ())
         own = [one for one in found if one in listed or not self._is_shared(one, group)]

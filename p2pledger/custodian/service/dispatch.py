@@ -494,7 +494,8 @@ class CustodianDispatcher:
             case GetBirthDate():
                 return BirthDate(await self.identities.birth_date(request.pid))
             case GetIdentity():
-                return IdentityReply(await self.identities.in_systems(request.pid, request.systems, request.on_server))
+                asked = request.pid, request.systems, request.on_server
+                return IdentityReply(await self.identities.in_systems(*asked, is_alone=request.is_alone))
             case GetRegistration():
                 found = await trio.to_thread.run_sync(registered_patient, self._directory, self.lost, request.pid)
                 return RegistrationReply(found)

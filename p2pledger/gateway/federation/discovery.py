@@ -48,6 +48,8 @@ class Demographics:
     directory: MemberDirectory
     upstream: Upstream | None
     """None in vault mode."""
+    is_alone: bool = False
+    """Whether to leave out the identifiers of the identities that are merged with the patient."""
 
     async def of(self, patient: str, systems: Collection[str], purpose: str) -> SharedIdentity:
         """Return the patient's identifiers in these systems, and the birth date if it is known.
@@ -107,7 +109,7 @@ class Demographics:
         # Until a Patient is enrolled, nothing leads from its id to what her admissions have said.
         pid = await (self._pid(patient) if on_server is None else self.directory.pid(patient))
         try:
-            return await self.directory.custodian.identity(pid or _NO_PID, (*systems,), on_server)
+            return await self.directory.custodian.identity(pid or _NO_PID, (*systems,), on_server, self.is_alone)
         except Rejected as error:
             if error.code is not Code.E_FORMAT:
                 raise

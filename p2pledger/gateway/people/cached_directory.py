@@ -84,10 +84,10 @@ class CachingCustodianClient(CustodianClient):
         return await self.cache.ask(("person", system, value), partial(CustodianClient.person, self, system, value))
 
     async def identity(
-        self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None = None
+        self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None, is_alone: bool
     ) -> SharedIdentity:
-        ask = partial(CustodianClient.identity, self, pid, systems, on_server)
-        return await self.cache.ask(("identity", pid, systems, on_server), ask)
+        ask = partial(CustodianClient.identity, self, pid, systems, on_server, is_alone)
+        return await self.cache.ask(("identity", pid, systems, on_server, is_alone), ask)
 
     def cached_pid(self, system: str, value: str) -> bytes | None:
         """Return the pid of one of our patients if `person` has found it lately, without asking the service."""

@@ -191,9 +191,10 @@ class RemoteGatewayReader:
         requester = await requester_of(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
         exchange = self._exchange(requester)
         pid = await self._pid(query, exchange, location.patient) if query.is_about(location.patient) else None
-        if pid is None:
+        duplicate = duplicate_of(location.referrer)
+        if pid is None or (duplicate is not None and query.caller.patient is not None):
             raise RequestError(NOT_FOUND)
-        pid = duplicate_of(location.referrer) or pid
+        pid = duplicate or pid
         asking = (Bytes16(self.remote.organisation), requester.keys.account, Bytes16(pid), requester.purpose)
         request = AskRecords(*asking, Millis(query.now_ms), ("Binary",), (("_id", identifier),))
         try:
@@ -296,13 +297,13 @@ class RemoteGatewayReader:
         shown, sort = None, ",".join(value for name, value in parameters if name == "_sort")
         # Whether the gateway is reported as silent must not depend on whether the patient is known there.
         if pid is not None or not self.remote.identifiers:
-            chart = RemoteChart(pid or token_bytes(16), search_identity, part.ranking or Ranking.of(types[0], sort))
-            shown = await chart.search(part)
+            ranking, is_alone = part.ranking or Ranking.of(types[0], sort), query.caller.patient is not None
+            shown = await RemoteChart(pid or token_bytes(16), search_identity, ranking, is_alone).search(part)
         if shown is None:
-            was_found = self._found.pop(self._visit(requester, patient), None)
+            was_found = self._found.pop(self._visit(query, requester, patient), None)
             # A closed chart that our table links must look like one that it does not link.
             is_linked = pid and not was_found and self.remote.identifiers
-            if is_linked and not (await self._identity(patient, requester)).identifiers:
+            if is_linked and not (await self._identity(query, requester, patient)).identifiers:
                 raise RefusalWithWarning(refusal(query, member).fault, _NO_IDENTIFIER)
             raise refusal(query, member)
         locations = {
@@ -332,25 +333,25 @@ class RemoteGatewayReader:
         pid = await self.directory.pid_at(remote.organisation, remote.people, patient) if remote.people else None
         if pid is not None or not remote.identifiers:
             return pid
-        visit = self._visit(exchange.requester, patient)
+        visit = self._visit(query, exchange.requester, patient)
         return self._found.get(visit) or await self._flights.run(visit, partial(self._find, query, exchange, patient))
 
-    def _visit(self, requester: Requester, patient: str) -> Hashable:
+    def _visit(self, query: RecordQuery, requester: Requester, patient: str) -> Hashable:
         """Return the key of a match. One that was found by a duplicate's number must end with their separation."""
-        reader = requester.keys.account, requester.colleague, requester.purpose
+        reader = requester.keys.account, requester.colleague, requester.purpose, query.caller.patient
         return *reader, patient, self.directory.known_merges(patient)
 
-    async def _identity(self, patient: str, requester: Requester) -> SharedIdentity:
+    async def _identity(self, query: RecordQuery, requester: Requester, patient: str) -> SharedIdentity:
         """Return what the other member finds a patient by. A failure is ours, and must not read as its refusal."""
+        is_alone = query.caller.patient is not None  # A merge must not widen a token that names one patient.
+        ours = Demographics(self.directory, self.upstream, is_alone)
         try:
-            return await Demographics(self.directory, self.upstream).of(
-                patient, self.remote.identifiers, requester.purpose
-            )
+            return await ours.of(patient, self.remote.identifiers, requester.purpose)
         except Rejected as error:
             raise RequestError(NO_SERVICE, str(error)) from error
 
     async def _find(self, query: RecordQuery, exchange: Exchange, patient: str) -> bytes | None:
-        requester, ours = exchange.requester, await self._identity(patient, exchange.requester)
+        requester, ours = exchange.requester, await self._identity(query, exchange.requester, patient)
         asking = Bytes16(self.remote.organisation), requester.keys.account, requester.purpose, Millis(query.now_ms)
         request = FindPatient(*asking, ours.identifiers, ours.birth_date)
         try:
@@ -362,7 +363,7 @@ class RemoteGatewayReader:
         if found.is_doubtful:
             raise RequestError(DOUBTFUL)
         if found.pid is not None:
-            self._found[self._visit(requester, patient)] = found.pid
+            self._found[self._visit(query, requester, patient)] = found.pid
         return found.pid
 
     async def _search(self, search: _Search) -> IdentityPage | None:

@@ -12,6 +12,7 @@ from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.search.paging import Slice
+from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.health.fhir.search.ranking import Rank, Ranking
 from p2pledger.service.http.errors import RequestError
 
@@ -48,16 +49,18 @@ class RemoteChart:
     """Returns None if the reader may see nothing of that identity."""
     ranking: Ranking | None
     """The order in which to merge the identities' results, or None if only their server can sort them."""
+    is_alone: bool
+    """Whether the token names one patient. A merge must not widen it, so the duplicates are left out."""
 
     async def search(self, part: Slice) -> Page | None:
         """Return a page of all identities' results, or None if the patient's own chart is closed."""
         if any(map(duplicate_of, part.keys)):
-            return await self._later_page(part)
+            return await (self._own_share(part) if self.is_alone else self._later_page(part))
         own = await self.search_identity(self.pid, replace(part, listed=frozenset(_keys_of(None, part.listed))))
         if own is None or not own.duplicates or part.order is not None:
             return None if own is None else own.page
-        if self.ranking is None:
-            return own.page.with_warnings([_NOT_SEARCHED])
+        if self.is_alone or self.ranking is None:
+            return own.page.with_warnings([MERGED_NOT_COVERED if self.is_alone else _NOT_SEARCHED])
         return await self._first_page(own, self.ranking, part)
 
     async def _first_page(self, own: IdentityPage, ranking: Ranking, part: Slice) -> Page | None:
@@ -89,6 +92,11 @@ class RemoteChart:
         ends = [order.index(one.order[-1]) + 1 for one in pages if one.is_cut]
         page = _merged(pages, replace(part, order=order[: min(ends, default=None)]))
         return replace(page.with_warnings(warnings), is_cut=bool(ends))
+
+    async def _own_share(self, part: Slice) -> Page | None:
+        """Fetch the patient's own results on a page whose link was made for a token that covers her duplicates too."""
+        own = await self.search_identity(self.pid, Slice(order=_keys_of(None, part.keys), ranking=part.ranking))
+        return None if own is None else own.page.with_warnings([MERGED_NOT_COVERED])
 
     async def _later_page(self, part: Slice) -> Page | None:
         """Fetch each identity's share of a page. That of a duplicate is skipped if the merge was undone meanwhile."""

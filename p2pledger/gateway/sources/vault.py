@@ -753,7 +753,9 @@ class VaultReader:
         """
         (patient, pid), found, has_closed = chart, list[Readable](), False
         for other in self.sessions.merged(requester, vault.custodian, pid) if vault.is_foreign else ():
-            if (listing := await listing_of(requester, vault.custodian, other, b"")).parts:
+            if query.caller.patient is not None:  # A merge must not widen a token that names one patient.
+                has_closed = True
+            elif (listing := await listing_of(requester, vault.custodian, other, b"")).parts:
                 records = await self.sessions.records(requester, vault.custodian, (patient, other), query.now_ms)
                 found += (one for one in records if one.record.resource_type != "Patient")
                 has_closed |= not records

@@ -90,6 +90,8 @@ class GetIdentity(Record, frozen=True, tag=395):
     """The identifier systems that the gateway shares with that member."""
     on_server: tuple[tuple[_Text, _Text], ...] | None = None
     """Her identifiers in those systems, if the gateway has just read her Patient resource from its FHIR server."""
+    is_alone: bool = False
+    """Whether to leave out the identifiers of the identities that are merged with her."""
 
 
 class IdentityReply(Record, frozen=True, tag=395):

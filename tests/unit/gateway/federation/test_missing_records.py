@@ -191,3 +191,13 @@ def test_a_partners_records_leave_a_duplicates_chart_with_the_separation():
     ask = Ask(DOCTOR, Search("AllergyIntolerance", "bob"))
     steps = Join(Merge(1, "ann", "bob")), Wait(2), ask, Part(1), Wait(2), ask
     assert [one.shown for one in play(Case(state, steps)).exchanges] == [[theirs], []]
+
+
+def test_a_token_for_one_patient_finds_nothing_by_her_duplicates_number():
+    charts, theirs = (*CHARTS[:2], Chart("bob", OURS, "bob")), record("AllergyIntolerance", 1)
+    patients = (Record("Patient", one.id, one.id, site=one.site) for one in charts)
+    state = State(Settings("merged", "basic-normal", finds_by_identifier=True), charts, (*patients, theirs))
+    callers = (("bob", None), ("bob", "bob"), ("ann", "ann"))
+    asks = (Ask(Caller("dr-weber", patient=limit), Search("AllergyIntolerance", one)) for one, limit in callers)
+    answers = play(Case(state, (Join(Merge(1, "ann", "bob")), Wait(2), *asks))).exchanges
+    assert [one.shown for one in answers] == [[theirs], [], [theirs]]

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from p2pledger.custodian.patients.index import NAMES
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.gateway.sources.remote_duplicates import CLOSED_DUPLICATE
+from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.enrolling import hospital_in, link
 from tests.unit.gateway.next_door import next_door
@@ -26,6 +27,11 @@ def add_duplicate(city: Place) -> None:
     new, old = observation("new", effectiveDateTime="2025-12-01"), observation("old", effectiveDateTime="2023-06-01")
     city.patient("twin", new, old, observation("secret", **HIV))
     city.behind.put(person("17", "756.1") | {"link": [link("replaces", "twin")]})
+
+
+def next_path(lake: Place, answer) -> str:
+    (url,) = (one["url"] for one in answer.json()["link"] if one["relation"] == "next")
+    return url.removeprefix(f"{lake.url}/")
 
 
 @pytest.fixture
@@ -49,6 +55,20 @@ async def test_each_identity_is_decided_and_logged_by_itself_and_pages_keep_one_
     assert await all_pages(lake, await lake.get(f"{SEARCH}&_count=2")) == WHOLE_CHART
     assert await all_pages(lake, await lake.get(f"{SEARCH}&_count=1&_total=none")) == WHOLE_CHART
     assert (await lake.get("Observation/at-city.old")).status_code == 200
+
+
+async def test_a_token_for_one_patient_does_not_reach_her_duplicate(place: Place, lake: Place) -> None:
+    place.consent("twin", to=lake.home)
+    limited = lake.token(patient="ann")
+    first = await lake.get(f"{SEARCH}&_count=4")
+    answer = await lake.get(SEARCH, **limited)
+    assert (matches(answer), warnings(answer)) == (NEWEST_FIRST, [f"City: {MERGED_NOT_COVERED}"])
+    assert (await lake.get("Observation/at-city.old", **limited)).status_code == 404
+    assert matches(await lake.get(next_path(lake, first))) == WHOLE_CHART[4:]
+    later = await lake.get(next_path(lake, first), **limited)
+    assert (matches(later), warnings(later)) == (WHOLE_CHART[5:], [f"City: {MERGED_NOT_COVERED}"])
+    only_hers = await lake.get(next_path(lake, await lake.get(f"{SEARCH}&_count=1&_offset=3")), **limited)
+    assert (matches(only_hers), warnings(only_hers)) == ([], warnings(later))
 
 
 async def test_a_later_page_follows_a_separation(place: Place, lake: Place) -> None:
@@ -84,6 +104,7 @@ async def test_a_search_at_one_member_is_sorted_over_both_and_reads_the_duplicat
         assert ids(await door.get("Observation?patient=17&_sort=-date&_offset=1&_count=1")) == ["between"]
         assert ids(await door.get("DocumentReference?patient=17")) == ["letter"]
         assert (await door.get("Binary/scan")).content == b"letter"
+        assert (await door.get("Binary/scan", **place.token("dr-klein", patient="17"))).status_code == 404
 
 
 async def test_all_pages_come_if_only_the_duplicate_has_a_patient(tmp_path, monkeypatch) -> None:

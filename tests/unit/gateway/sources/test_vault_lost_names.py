@@ -134,6 +134,10 @@ async def test_another_members_vault_adds_an_open_duplicate_and_warns_of_a_close
         assert (sorted(found), warnings) == (["height", "weight"], [])
         assert (await place.ask("GET", "Observation/height", **BTG)).json()["id"] == "height"
         assert (await place.ask("GET", "Observation/height")).status_code == 404
+        place.claims["patient"] = "ann"
+        found, (warning,) = await shown(place, **BTG)
+        assert found == ["weight"] and "Berg has merged this patient" in warning
+        del place.claims["patient"]
         for path in ("Patient/ann", "Patient/ann/$everything"):
             assert "1900-01-01" not in (await place.ask("GET", path, **BTG)).text
         assert place.hospital.ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
