@@ -8,14 +8,15 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from p2pledger.health.fhir.attachments import WITH_FILES, FileLinks, file_addresses, file_id
+from p2pledger.health.fhir.resources import objects_in
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.attached_files import records_of_files
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
 
-_ADDRESS = re.compile(rb"(?:Binary\\?/|urn:uuid:)([A-Za-z0-9.-]+)")
-"""Finds a file's id in a link, a reference or a narrative. JSON may escape a slash."""
+_ADDRESS = re.compile(rb"(?:Binary\\?/|urn:uuid:)([\w.-]+)")
+"""Finds a file's id in any text, such as a narrative. JSON may escape a slash."""
 _NEED_NO_FILES = frozenset({"AuditEvent", "Binary", "Provenance"})
 _ANY = "*"
 """Stands for the files of a document that is lost or damaged."""
@@ -83,10 +84,18 @@ def _mentioned(vault: Vault, manifests: Sequence[Manifest], erased: Collection[R
         if entry.resource_type in _NEED_NO_FILES or manifest.ref(entry.index) in erased:
             continue
         if (data := _read(vault, manifest, entry)) is not None:
-            yield from (one.decode() for one in _ADDRESS.findall(data))
+            yield from _ids_in(data)
         elif entry.resource_type in WITH_FILES:
             yield _ANY
         yield from (file_id(one) for one in targets.values() if one.startswith("Binary/"))
+
+
+def _ids_in(data: bytes) -> Iterator[str]:
+    """Yield the ids of the files that a record mentions. Links are parsed, because a stored id can be any text."""
+    yield from (one.decode() for one in _ADDRESS.findall(data))
+    for value, _ in objects_in(json.loads(data)):
+        addresses = (one for one in (value.get("url"), value.get("reference")) if isinstance(one, str))
+        yield from (file_id(one) for one in addresses if "Binary/" in one or one.startswith("urn:uuid:"))
 
 
 def _entries(manifests: Sequence[Manifest]) -> Iterator[tuple[Manifest, ManifestEntry, Mapping[str, str]]]:

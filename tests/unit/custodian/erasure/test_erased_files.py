@@ -84,6 +84,17 @@ def test_a_file_stays_for_any_record_that_needs_it(other: dict[str, Any], stays:
     assert decide(chart, refs(chart, A)) == (set() if stays else {*refs(chart, "Binary/1")})
 
 
+@pytest.mark.parametrize("name", ["scan_1", "scan:1", "überweisung"])
+def test_a_file_stays_although_its_id_is_not_valid_fhir(name: str) -> None:
+    address = f"Binary/{name}"
+    message = record("Communication/message", payload=[{"contentReference": {"reference": address}}])
+    for other in (message, letter("b", address)):
+        chart = Chart([letter("a", address), file(name), other])
+        assert not decide(chart, refs(chart, A))
+    assert not decide(chart, refs(chart, A, B), kept=refs(chart, B))
+    assert decide(chart, refs(chart, A, B)) == {*refs(chart, address)}
+
+
 @pytest.mark.parametrize("damaged", ["a", "b"])
 def test_no_file_is_erased_by_a_guess_about_a_damaged_letter(damaged: str, monkeypatch: pytest.MonkeyPatch) -> None:
     chart, read = Chart([letter("a", "Binary/1"), file("1"), file("2")], [letter("b", "Binary/1")]), Vault.open_entry
