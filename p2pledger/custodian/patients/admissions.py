@@ -89,19 +89,17 @@ class Admissions:
         return pid
 
     def _check_person(self, pid: bytes, record: PatientRecord, key: Identifier) -> None:
-        """Refuse a message that describes somebody else, or remark on it. A correction is weighed like a merge."""
+        """Refuse a message that describes somebody else, or remark on it. Its details are weighed as in a merge."""
         doubts, sent = self.patients.merge_doubts, _particulars(record)
         is_somebody_else = self.patients.details.of(pid).is_somebody_else(record.person)
         if is_somebody_else and doubts.is_retired_from_another(pid, record.person):
             raise NumberUsedAgain(pid)
         if is_somebody_else and (not record.is_correction or is_placeholder(key[1])):
             raise InvalidInput(_SOMEBODY_ELSE)
-        if not record.is_correction:
-            return
         on_file = doubts.of_group(pid, record.national_systems)
         loses_name = is_somebody_else and not sent.is_identified
         if on_file[0].is_identified and (loses_name or is_doubtful([sent], on_file)):
-            if are_two_people([sent], on_file):
+            if record.is_correction and are_two_people([sent], on_file):
                 raise InvalidInput(_OVERWRITES)
             self.remarks.append(_RENAMED)
 

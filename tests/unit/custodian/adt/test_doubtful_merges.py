@@ -225,6 +225,14 @@ async def test_a_correction_is_applied_with_a_remark_if_two_details_change(tmp_p
     assert (await name_of(feed, "1"), len(refused_messages(feed.tables))) == ("Smith, Jane", has_remark)
 
 
+@pytest.mark.parametrize("event", ["A01", "A03", "A04"])
+@pytest.mark.parametrize("other", [("Smith^Joan", "19500202", "N9"), ("Smith^Jane", "19800303", "N9")])
+async def test_a_twin_or_a_namesake_under_her_number_gets_a_remark_in_any_event(tmp_path, event, other):
+    feed = await admitted(tmp_path, SMITH)
+    assert not await describe(feed, event, 1, SMITH)
+    assert await describe(feed, event, 1, other) and len(refused_messages(feed.tables)) == 1
+
+
 async def test_an_unidentified_arrival_does_not_overwrite_a_patient_without_a_remark(tmp_path):
     assert await describe(await admitted(tmp_path, SMITH), "A08", 1, ("Unknown^Male", "19700615", ""))
 
