@@ -112,7 +112,6 @@ from p2pledger.records.wire.discovery_wire import (
     ListEmergencyNotes,
     MergedReply,
     RegistrationReply,
-    SharedIdentity,
 )
 from p2pledger.records.wire.enrolment_wire import (
     ENTRIES_MAX,
@@ -705,10 +704,10 @@ class CustodianClient:
 
     async def identity(
         self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None, is_alone: bool
-    ) -> SharedIdentity:
+    ) -> IdentityReply:
         """Return a patient's identifiers in these systems and her birth date. Release 0.4.0 raises E_FORMAT."""
         request = GetIdentity(Bytes16(pid), systems, on_server, is_alone)
-        return (await self.links.ask(self.address, request, IdentityReply)).identity
+        return await self.links.ask(self.address, request, IdentityReply)
 
     async def registration(self, pid: bytes) -> bytes:
         """Return the Patient resource that stands in for a missing record. Release 0.4.0 has none."""

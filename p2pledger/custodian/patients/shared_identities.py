@@ -8,12 +8,13 @@ erased identifier never matches.
 
 import json
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
 import trio
 
+from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.patients.details import DetailRows, is_placeholder
 from p2pledger.custodian.patients.enrolment_hold import HoldRows
 from p2pledger.custodian.patients.enrolment_rows import copied_identifiers
@@ -23,7 +24,9 @@ from p2pledger.custodian.patients.patient_resource import patient_resource
 from p2pledger.custodian.patients.retractions import RetractionRows
 from p2pledger.custodian.patients.reviews import ReviewRows
 from p2pledger.custodian.patients.shared_numbers import Numbers, bare, have_one_in_common, spellings
+from p2pledger.custodian.reads.duplicates import own_duplicates
 from p2pledger.custodian.service.database import Tables
+from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
 from p2pledger.records.vault import Vault
 from p2pledger.records.wire.discovery_wire import IDENTIFIERS_MAX, TEXT_MAX, SharedIdentity
@@ -36,8 +39,16 @@ _BATCHES_AT_ONCE = 64
 class SharedIdentities:
     """One organisation's patients by their shared identifiers. Its methods raise StoreError."""
 
-    def __init__(self, tables: Tables, vault: Vault, organisation: bytes, systems: Collection[str]) -> None:
-        self._tables, self._vault, self._organisation = tables, vault, organisation
+    def __init__(
+        self,
+        tables: Tables,
+        vault: Vault,
+        organisation: bytes,
+        systems: Collection[str],
+        ledger: Callable[[], LedgerClient] | None = None,
+    ) -> None:
+        """Without a `ledger`, the database alone says who is merged."""
+        self._tables, self._vault, self._organisation, self._ledger = tables, vault, organisation, ledger
         self._systems = {one.removesuffix("/") for one in systems}
         self._feed = vault.index.feed()
         self._in_vault = defaultdict[Identifier, set[bytes]](set)
@@ -71,8 +82,23 @@ class SharedIdentities:
         `is_alone` leaves out those of her merged identities.
         """
         spelt = {one.removesuffix("/"): one for one in systems}
-        found, born = await trio.to_thread.run_sync(self._of_person, pid, spelt.keys(), on_server, is_alone)
+        group = (pid, *await self.duplicates(pid))
+        found, born = await trio.to_thread.run_sync(self._of_person, group, spelt.keys(), on_server, is_alone)
         return SharedIdentity(tuple((spelt[system], value) for system, value in found[:IDENTIFIERS_MAX]), born)
+
+    async def duplicates(self, pid: bytes) -> list[bytes]:
+        """Return the identities that are merged with a patient. Her own separation is recorded only on the chain."""
+
+        def stored() -> list[bytes]:
+            with self._tables.reading() as rows:
+                return MergeRows(rows).group(pid)
+
+        group = await trio.to_thread.run_sync(stored)
+        if group and self._ledger is not None and self._ledger().epochs.can(PatientEnrol):
+            with suppress(Unavailable):  # Her own chart then goes by the database too.
+                standing = await own_duplicates(self._ledger(), self._tables, pid)
+                return [one for one in group if one in standing]
+        return group
 
     async def birth_date(self, pid: bytes) -> str:
         """Return a patient's birth date, or an empty string if it is unknown."""
@@ -102,11 +128,10 @@ class SharedIdentities:
 
     async def is_one_person(self, pids: Collection[bytes], identity: SharedIdentity) -> bool:
         """Return whether these identities are merged, and agree with this one as far as both are known."""
+        first, *others = pids
+        is_merged = not others or set(others) <= set(await self.duplicates(first))
 
         def check() -> bool:
-            first, *others = pids
-            with self._tables.reading() as rows:
-                is_merged = set(others) <= set(MergeRows(rows).group(first))
             known, wanted, date = [*map(self._describe, pids)], self.shared(identity.identifiers), identity.birth_date
             is_certain = not wanted or any(have_one_in_common(wanted, numbers.certain) for numbers, _ in known)
             return is_merged and is_certain and all(born.startswith(date) or date.startswith(born) for _, born in known)
@@ -120,12 +145,10 @@ class SharedIdentities:
                 await self._index_new()
 
     def _of_person(
-        self, pid: bytes, systems: Collection[str], on_server: Sequence[Identifier] | None, is_alone: bool
+        self, group: Sequence[bytes], systems: Collection[str], on_server: Sequence[Identifier] | None, is_alone: bool
     ) -> tuple[list[Identifier], str]:
         """Return the identifiers of a patient and of those merged with her. The table serves while the vault fails."""
-        with self._tables.reading() as rows:
-            group = dict.fromkeys((pid, *MergeRows(rows).group(pid)))
-        known, failure = list[tuple[Numbers, str]](), None
+        pid, known, failure = group[0], list[tuple[Numbers, str]](), None
         for one in group:
             try:
                 known.append(

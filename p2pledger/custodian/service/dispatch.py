@@ -276,7 +276,7 @@ class CustodianDispatcher:
         self._rights = RightsRequests(ledger, custodian, PatientNotes(self._intake), Complaints(tables), self._proxies)
         self._proxy_changes, self._wallet_copies = ProxyChanges(tables, ledger, wallet), WalletCopies(tables)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
-        self.identities = SharedIdentities(tables, vault, self._wallet.organisation, shared_systems)
+        self.identities = SharedIdentities(tables, vault, self._wallet.organisation, shared_systems, ledger)
         self._discovery = ChartDiscovery(
             ledger, custodian, vault, self._cards, self._lists, self.summaries, self.identities
         )
@@ -495,7 +495,8 @@ class CustodianDispatcher:
                 return BirthDate(await self.identities.birth_date(request.pid))
             case GetIdentity():
                 asked = request.pid, request.systems, request.on_server
-                return IdentityReply(await self.identities.in_systems(*asked, is_alone=request.is_alone))
+                merged = () if request.is_alone else (*map(Bytes16, await self.identities.duplicates(request.pid)),)
+                return IdentityReply(await self.identities.in_systems(*asked, is_alone=request.is_alone), merged)
             case GetRegistration():
                 found = await trio.to_thread.run_sync(registered_patient, self._directory, self.lost, request.pid)
                 return RegistrationReply(found)

@@ -109,7 +109,7 @@ class Demographics:
         # Until a Patient is enrolled, nothing leads from its id to what her admissions have said.
         pid = await (self._pid(patient) if on_server is None else self.directory.pid(patient))
         try:
-            return await self.directory.custodian.identity(pid or _NO_PID, (*systems,), on_server, self.is_alone)
+            return await self.directory.shared_identity(pid or _NO_PID, (*systems,), on_server, self.is_alone)
         except Rejected as error:
             if error.code is not Code.E_FORMAT:
                 raise

@@ -17,7 +17,7 @@ from p2pledger.custodian.reads.deciding_state import NOBODY
 from p2pledger.gateway.labels.handles import DUMMY_NAME
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.records.wire.custodian_wire import HandleKind
-from p2pledger.records.wire.discovery_wire import SharedIdentity
+from p2pledger.records.wire.discovery_wire import IdentityReply
 from p2pledger.records.wire.enrolment_wire import PatientEntry, ReadEnrolment
 
 T = TypeVar("T")
@@ -85,7 +85,7 @@ class CachingCustodianClient(CustodianClient):
 
     async def identity(
         self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None, is_alone: bool
-    ) -> SharedIdentity:
+    ) -> IdentityReply:
         ask = partial(CustodianClient.identity, self, pid, systems, on_server, is_alone)
         return await self.cache.ask(("identity", pid, systems, on_server, is_alone), ask)
 

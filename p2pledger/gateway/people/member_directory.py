@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 
+import trio
+
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
@@ -30,6 +32,7 @@ from p2pledger.gateway.time_limits import time_left_s
 from p2pledger.gateway.upstream.client import is_outage, responses_within
 from p2pledger.gateway.upstream.notices import LINKS_UNKNOWN
 from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.fhir.pcf import FOREVER_MS
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -39,6 +42,7 @@ from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.judge.state_copy import StateCopy
 from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX, PID_SYSTEM
+from p2pledger.records.wire.discovery_wire import SharedIdentity
 from p2pledger.records.wire.enrolment_wire import DescribePatient, DescribePatientOf
 from p2pledger.service.http.auth.tokens import Bearer
 from p2pledger.service.http.errors import RequestError
@@ -242,6 +246,19 @@ class MemberDirectory:
         """Return the pids that the copy of the state merges with a recently opened chart, without asking anybody."""
         pid, state = self._cached_pid(table_value(patient)), None if self.copy is None else self.copy.view()
         return frozenset(() if pid is None or state is None else (one.pid for one in status_of(pid, state).merged))
+
+    async def shared_identity(
+        self, pid: bytes, systems: tuple[str, ...], on_server: tuple[tuple[str, str], ...] | None, is_alone: bool
+    ) -> SharedIdentity:
+        """Return what other members find a patient by. Raise Unavailable if a cached reply predates a separation."""
+        custodian, began_s = self.custodian, trio.current_time()
+        reply = await custodian.identity(pid, systems, on_server, is_alone)
+        is_cached = isinstance(custodian, CachingCustodianClient) and custodian.cache.has_fallen_back(began_s)
+        if is_cached and reply.merged and self.copy is not None and self.ledger.epochs.can(PatientEnrol):
+            state = self.copy.view()
+            if state is not None and not {*reply.merged} <= {one.pid for one in status_of(pid, state).merged}:
+                raise Unavailable("a merge has been undone since the vault service last answered")
+        return reply.identity
 
     def _cached_pid(self, patient: str) -> bytes | None:
         custodian = self.custodian

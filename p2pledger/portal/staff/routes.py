@@ -354,7 +354,8 @@ def staff_routes(
     sessions = StaffSessions(flow, employer, operators, SignIns(store, flow.party.realm))
     requests = RecordRequests(employer, devices, vaults, Confirmations(store), OpenEmergencies(store), network.notes)
     charts = ChartLookup(requests, PatientNames(own), gateway, network.gateways)
-    identities = SharedIdentities(employer.tables, own, employer.wallet().organisation, network.shared_systems)
+    organisation = employer.wallet().organisation
+    identities = SharedIdentities(employer.tables, own, organisation, network.shared_systems, employer.ledger)
     documents = OfficerDocuments(employer, devices, own, font)
     locator = ChartLocator(charts, identities)
     return StaffRoutes(sessions, devices, requests, charts, locator, documents, examine, portal)

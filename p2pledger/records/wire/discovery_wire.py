@@ -98,6 +98,8 @@ class IdentityReply(Record, frozen=True, tag=395):
     """The identifiers by which a patient, or one who is merged with her, is found. Also her birth date."""
 
     identity: SharedIdentity
+    merged: tuple[Bytes16, ...] = ()
+    """The other identities whose identifiers it includes."""
 
 
 class GetRegistration(Record, frozen=True, tag=396):

@@ -17,7 +17,7 @@ from tests.privacy.oracle.queries import Everything, Search, Summary
 from tests.privacy.oracle.readers import Caller, Scope
 from tests.privacy.oracle.records import OURS, THEIRS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Grant, Join, Part, Wait
+from tests.privacy.oracle.steps import Ask, Case, Fail, Grant, Join, Part, Wait
 
 pytestmark = pytest.mark.slow
 DOCTOR, EMERGENCY = Caller("dr-weber"), Caller("dr-weber", purpose="BTG")
@@ -191,6 +191,17 @@ def test_a_partners_records_leave_a_duplicates_chart_with_the_separation():
     ask = Ask(DOCTOR, Search("AllergyIntolerance", "bob"))
     steps = Join(Merge(1, "ann", "bob")), Wait(2), ask, Part(1), Wait(2), ask
     assert [one.shown for one in play(Case(state, steps)).exchanges] == [[theirs], []]
+
+
+@pytest.mark.parametrize(("how", "is_separated"), [("desk", True), ("desk", False), ("links", False)])
+def test_an_outage_of_the_vault_service_brings_back_no_number_of_a_former_duplicate(how, is_separated):
+    charts, theirs = (*CHARTS[:2], Chart("bob", OURS, "bob")), record("AllergyIntolerance", 1)
+    patients = (Record("Patient", one.id, one.id, site=one.site) for one in charts)
+    state = State(Settings("merged", "basic-normal", finds_by_identifier=True), charts, (*patients, theirs))
+    ask = Ask(DOCTOR, Search("AllergyIntolerance", "bob"))
+    merged = Join(Merge(1, "ann", "bob", how)), Wait(2), ask
+    steps = *merged, *[Part(1)] * is_separated, Wait(70), Fail("custodian"), ask
+    assert [one.shown for one in play(Case(state, steps)).exchanges] == [[theirs], [] if is_separated else [theirs]]
 
 
 def test_a_token_for_one_patient_finds_nothing_by_her_duplicates_number():

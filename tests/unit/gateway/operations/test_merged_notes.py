@@ -11,10 +11,12 @@ from p2pledger.cli.records import record_read
 from p2pledger.custodian.backup.restore_comparison import Restore
 from p2pledger.custodian.backup.restore_losses import accept_losses
 from p2pledger.custodian.emergency.store import CAPSULES
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.reviews import Review, ReviewRows
 from p2pledger.custodian.reads.lost_records import RESTORES
 from p2pledger.gateway.api.responses.reply import FURTHER_NOTE, RESTORED_NOTE
+from p2pledger.gateway.federation.discovery import Demographics
 from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.emergency import seal_summary
@@ -126,6 +128,16 @@ async def test_her_own_separation_holds_while_another_merge_waits_for_the_chain(
         MergeRows(rows).decide(ann, third, is_merged=True)
     assert await opened(ward, "ann") == ("by third", False)
     assert [*await ward.running.directory.merged("ann")] == ["third"]
+
+
+async def test_partners_get_no_number_of_a_duplicate_that_she_has_separated(ward: Place) -> None:
+    ann, twin, number = ward.people["ann"].did, ward.people["twin"], ("https://numbers.example/national", "523-41")
+    ward.behind.put(person("twin") | {"identifier": [{"system": number[0], "value": number[1]}]})
+    PeopleTable(ward.tables).enter({number: Person(twin.organisation, twin.did)})
+    ours = Demographics(ward.running.directory, ward.running.upstream)
+    assert (await ours.of("ann", number[:1], "TREAT")).identifiers == (number,)
+    ward.submit(twin, PatientSeparate(twin.did, ann))
+    assert [(await ours.of(one, number[:1], "TREAT")).identifiers for one in ("ann", "twin")] == [(), (number,)]
 
 
 async def test_an_index_names_no_duplicate_that_she_has_separated(ward: Place) -> None:
