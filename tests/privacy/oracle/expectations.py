@@ -227,7 +227,8 @@ class Oracle(Access):
                 is_followed = not merge.has_vanished and not caller.patient and self._is_open(caller, chart.id)
                 other = merge.other(chart.id)
                 found[other] = min(need, self.duplicate_need(chart.site)) if is_followed else OPTIONAL
-                if settings.finds_by_identifier and chart.site == OURS:  # Partners get the numbers of both.
+                # Partners get the numbers of both, unless the token names one of them.
+                if settings.finds_by_identifier and chart.site == OURS and not caller.patient:
                     found = dict.fromkeys(self._at_partners(other), found[other]) | found
         return found
 
