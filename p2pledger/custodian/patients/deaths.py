@@ -1,5 +1,6 @@
 """Note the deaths that the hospital has reported, until a second organisation signs them for the chain."""
 
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from p2pledger.custodian.patients.merges import MergeRows
@@ -48,15 +49,17 @@ class DeathRows:
             if one == pid or self.report(one) is None:
                 self.rows.put(REPORTS, {one: encode(DeathReport(Bytes16(pid), day))})
 
-    def withdraw(self, pid: bytes, evidence: bytes, *, even_without_note: bool = False) -> None:
-        """Note that a patient is alive. With `even_without_note`, that also contradicts a death on the chain."""
-        for one in (pid, *MergeRows(self.rows).group(pid)):
-            if even_without_note or self.is_noted(one):
-                self._mark(one, evidence, is_deceased=False)
+    def withdraw(self, pid: bytes, evidence: bytes) -> None:
+        """Withdraw the note of a patient's death, under all her identities."""
+        self.note_alive(filter(self.is_noted, (pid, *MergeRows(self.rows).group(pid))), evidence)
 
-    def follow_separation(self, pid: bytes) -> None:
-        """Withdraw the deaths that a patient has only because she was merged with somebody else."""
-        group = (pid, *MergeRows(self.rows).group(pid))
+    def note_alive(self, pids: Iterable[bytes], evidence: bytes) -> None:
+        """Note that these identities are alive. That also contradicts a death that only the chain has."""
+        for one in pids:
+            self._mark(one, evidence, is_deceased=False)
+
+    def follow_separation(self, group: Collection[bytes]) -> None:
+        """Withdraw the deaths that one person's identities have only because she was merged with somebody else."""
         for one in group:
             if (report := self.report(one)) is not None and report.about not in group:
                 self._mark(one, b"separated from " + report.about, is_deceased=False)

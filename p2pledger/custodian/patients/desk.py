@@ -14,11 +14,12 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import patient_consents, patient_status
 from p2pledger.client.time_display import moment
 from p2pledger.custodian.consents.cards import Cards
-from p2pledger.custodian.patients.deaths import DEATHS
+from p2pledger.custodian.patients.deaths import DEATHS, REPORTS, DeathReport
 from p2pledger.custodian.patients.directory import PatientDirectory, TypedNumber, only_one
 from p2pledger.custodian.patients.enrolment import PatientRegistry
 from p2pledger.custodian.patients.index import Identifier
 from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.reads.duplicates import own_duplicates
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ConsentGrant
@@ -210,18 +211,32 @@ class PatientDesk:
 
     async def unconfirmed_deaths(self) -> list[DeceasedMark]:
         """Return the reported deaths, and the corrections, that the chain does not have yet."""
+        for pid, data in await trio.to_thread.run_sync(lambda: [*self.tables.all(REPORTS)]):
+            if (about := decode(DeathReport, data, ROW_BYTES_MAX).about) != pid:
+                await self._follow_own_separation(pid, about)
         rows = await trio.to_thread.run_sync(lambda: [*self.tables.all(DEATHS)])
         marks = (decode(DeceasedMark, data, ROW_BYTES_MAX) for _, data in rows)
         return [one for one in marks if one.is_deceased != await self._is_deceased(one.pid)]
 
     async def withdraw_death(self, pid: bytes) -> bool:
         """Note that a patient is alive. Return whether the chain has her death, so that a second member must sign."""
-        group = [pid, *await self.registry.group(pid)]
+        group = await self._identities(pid)
         is_on_chain = any([await self._is_deceased(one) for one in group])
         if not is_on_chain and not any(mark.is_deceased for mark in await self._death_notes(group)):
             raise InvalidInput("this patient is not noted as dead")
-        await self.registry.change(lambda patients: patients.deaths.withdraw(pid, b"the desk", even_without_note=True))
+        await self.registry.change(lambda patients: patients.deaths.note_alive(group, b"the desk"))
         return is_on_chain
+
+    async def _follow_own_separation(self, pid: bytes, dead: bytes) -> None:
+        """Withdraw a death that came through a merge, if either patient has undone that merge with her own key."""
+        if dead not in (group := await self._identities(pid)):
+            await self.registry.change(lambda patients: patients.deaths.follow_separation(group))
+
+    async def _identities(self, pid: bytes) -> list[bytes]:
+        """Return a patient and her duplicates. Her own separation is recorded only on the chain."""
+        if not self.registry.sender.has_enrolment:
+            return [pid, *await self.registry.group(pid)]
+        return [pid, *await own_duplicates(self.ledger, self.tables, pid)]
 
     async def _is_deceased(self, pid: bytes) -> bool:
         return await self.ledger.current(state_keys.deceased(pid)) is not None

@@ -140,7 +140,7 @@ class EnrolmentRows:
 
     def _follow_separation(self, *pids: bytes) -> None:
         for pid in pids:
-            self.deaths.follow_separation(pid)
+            self.deaths.follow_separation((pid, *self.merges.group(pid)))
 
     # Patients on a FHIR server
 

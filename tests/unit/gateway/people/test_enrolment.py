@@ -19,6 +19,7 @@ from p2pledger.gateway.upstream.traits import PROFILES, ServerTraits
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.proxies import is_deceased
+from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.identity.directory import identity_of
 from p2pledger.health.protocol_versions import KNOWN
@@ -283,6 +284,24 @@ async def test_the_desk_records_forms_and_deaths_and_refuses_what_is_incomplete(
     assert json.loads((await hospital.directory("deaths")).stdout) == []
     assert "second member" in (await hospital.directory("alive", "Patient/ann")).stderr
     assert [one["deceased"] for one in json.loads((await hospital.directory("deaths")).stdout)] == [False]
+
+
+@pytest.mark.parametrize("is_withdrawn_first", [False, True])
+async def test_a_strangers_death_is_not_hers_after_her_own_separation(hospital: Hospital, is_withdrawn_first) -> None:
+    async def listed() -> dict[bytes, bool]:
+        rows = json.loads((await hospital.directory("deaths")).stdout)
+        return {bytes.fromhex(one["pid"]): one["deceased"] for one in rows}
+
+    place = hospital.place
+    ann, stranger = place.patient("ann"), place.patient("stranger").did
+    await hospital.registry.decide(ann.did, stranger, is_merged=True)
+    await hospital.registry.sender.send_all()
+    await hospital.registry.change(lambda patients: patients.deaths.note(stranger, b"form", "2027-01"))
+    assert await listed() == {ann.did: True, stranger: True}
+    place.submit(ann, PatientSeparate(ann.did, stranger))
+    if is_withdrawn_first:
+        await hospital.directory("alive", ann.did.hex())
+    assert await listed() == {stranger: True}
 
 
 async def test_the_desk_splits_an_identity_that_an_earlier_release_has_joined(hospital: Hospital) -> None:
