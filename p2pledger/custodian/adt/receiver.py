@@ -1,6 +1,6 @@
 """Apply ADT messages to the patient registry, and acknowledge each only when its changes are on disk."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -104,9 +104,11 @@ class Receiver:
     async def _store(self, message: Message, changes: Sequence[Change]) -> str:
         """Apply a message unless it was applied before, and return any remark. The chain may refuse it."""
         receipt, remarks = self._receipt(message, changes), list[str]()
+        alive = (one.patient for one in changes if isinstance(one, Update) and one.death.is_deceased is False)
+        separated = [pid for record in alive for pid in await self.patients.separated_dead(record)]
 
         def apply(admissions: Admissions) -> list[bytes]:
-            pids = _apply_once(message, changes, receipt, admissions)
+            pids = _apply_once(message, changes, receipt, admissions, separated)
             remarks[:] = admissions.remarks
             return pids
 
@@ -144,17 +146,21 @@ class Receiver:
             await trio.to_thread.run_sync(note_refusal, self.tables, entry)
 
 
-def _apply_once(message: Message, changes: Sequence[Change], receipt: _Receipt, admissions: Admissions) -> list[bytes]:
+def _apply_once(
+    message: Message, changes: Sequence[Change], receipt: _Receipt, admissions: Admissions, separated: Collection[bytes]
+) -> list[bytes]:
     """Apply all of a message's changes, unless it was applied before. Return the pids that they concern."""
     rows = admissions.patients.rows
     if rows.get(APPLIED, receipt.name) is not None:
         return []
     rows.put(APPLIED, {receipt.name: b""}, receipt.expires_ms)
-    pids = [pid for change in changes for pid in _apply_change(message, change, admissions)]
+    pids = [pid for change in changes for pid in _apply_change(message, change, admissions, separated)]
     return [*pids, *admissions.contradicted]
 
 
-def _apply_change(message: Message, change: Change, admissions: Admissions) -> Sequence[bytes]:
+def _apply_change(
+    message: Message, change: Change, admissions: Admissions, separated: Collection[bytes]
+) -> Sequence[bytes]:
     match change:
         case Update(death=Death(is_deceased=None)):
             return [admissions.admit(change.patient)]
@@ -162,7 +168,7 @@ def _apply_change(message: Message, change: Change, admissions: Admissions) -> S
             evidence = "\r".join(message.segments).encode(message.codec, "surrogateescape")
             if change.death.is_deceased:
                 return [admissions.report_death(change.patient, evidence, change.death.day)]
-            admissions.patients.deaths.withdraw(pid := admissions.admit(change.patient), evidence)
+            admissions.patients.deaths.withdraw(pid := admissions.admit(change.patient), evidence, separated)
             return [pid]
         case Merge():
             return admissions.merge(change.survivor, change.duplicate)

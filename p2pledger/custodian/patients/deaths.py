@@ -49,9 +49,10 @@ class DeathRows:
             if one == pid or self.report(one) is None:
                 self.rows.put(REPORTS, {one: encode(DeathReport(Bytes16(pid), day))})
 
-    def withdraw(self, pid: bytes, evidence: bytes) -> None:
-        """Withdraw the note of a patient's death, under all her identities."""
-        self.note_alive(filter(self.is_noted, (pid, *MergeRows(self.rows).group(pid))), evidence)
+    def withdraw(self, pid: bytes, evidence: bytes, separated: Collection[bytes]) -> None:
+        """Withdraw the note of a patient's death, under all her identities but those `separated` on the chain."""
+        duplicates = (one for one in MergeRows(self.rows).group(pid) if one not in separated)
+        self.note_alive(filter(self.is_noted, (pid, *duplicates)), evidence)
 
     def note_alive(self, pids: Iterable[bytes], evidence: bytes) -> None:
         """Note that these identities are alive. That also contradicts a death that only the chain has."""

@@ -25,6 +25,7 @@ from p2pledger.custodian.patients.index import MISSING, Identifier
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.survey import list_systems_once
 from p2pledger.custodian.reads.deciding_state import own_patient, own_row
+from p2pledger.custodian.reads.duplicates import own_duplicates
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.status import decode_status
@@ -96,6 +97,23 @@ class PatientRegistry:
                 one.is_merged != (one.second in patients.merges.neighbours(one.first)) for one in pairs
             )
         )
+
+    async def separated_dead(self, record: PatientRecord) -> list[bytes]:
+        """Return the dead who are merged with a patient only in the database, because a patient undid the merge.
+
+        If the chain's state is unknown, the database counts, so that a living patient's death is still withdrawn.
+        """
+
+        def look(patients: EnrolmentRows) -> tuple[bytes | None, list[bytes]]:
+            pid = next(filter(None, map(patients.own, record.numbers or record.identifiers)), None)
+            return pid, [] if pid is None else [*filter(patients.deaths.is_noted, patients.merges.group(pid))]
+
+        pid, dead = await self.read(look)
+        with suppress(Unavailable):
+            if pid is not None and dead and self.sender.has_enrolment:
+                standing = await own_duplicates(self._ledger(), self._tables, pid)
+                return [one for one in dead if one not in standing]
+        return []
 
     async def has_doubtful_merge(self, pids: Sequence[bytes]) -> bool:
         """Return whether two of these identities are merged in doubt."""

@@ -14,8 +14,10 @@ import trio
 from starlette.applications import Starlette
 
 from p2pledger.custodian.patients.details import TABLE, Demographics, DetailRows
+from p2pledger.custodian.patients.enrolment import PatientRegistry
 from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
+from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.network.authentication import hello_statement
 from p2pledger.portal.staff import record_requests, search_log
 from p2pledger.portal.staff.patient_names import identifies, search_words
@@ -67,11 +69,11 @@ class Doctor:
 
 
 @asynccontextmanager
-async def doctor_in(folder: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Doctor]:
+async def doctor_in(folder: Path, monkeypatch: pytest.MonkeyPatch, **genesis: Any) -> AsyncIterator[Doctor]:
     """Yield a doctor whose requests go to two staff servers in turn. Ann Ott has the national number 756."""
     sharing = partial(CustodianDispatcher, shared_systems=[NATIONAL])
     monkeypatch.setattr("tests.unit.gateway.place.CustodianDispatcher", sharing)
-    async with consoles_in(folder) as consoles:
+    async with consoles_in(folder, **genesis) as consoles:
         place, sessions, vault = consoles.place, consoles.routes.sessions, consoles.routes.documents.vault
         monkeypatch.setattr(
             record_requests, "console_key", lambda _: place.setup.staff_keys().of("", "gateway").signing
@@ -115,6 +117,21 @@ async def test_her_ban_looks_like_an_unknown_number_and_every_search_is_logged(t
         monkeypatch.setattr(record_requests, "console_key", lambda _: ann.signing)  # The hospital now refuses us.
         assert (await doctor.find_stranger("758"))[0] == "failed"
         assert (await doctor.logged())[-1] == (f"758 {BORN}", 0)
+
+
+@pytest.mark.slow
+async def test_the_console_sends_no_number_of_a_separated_duplicate(tmp_path: Path, monkeypatch) -> None:
+    async with doctor_in(tmp_path, monkeypatch, rules=3) as doctor:
+        place, identities = doctor.consoles.place, doctor.consoles.servers[0].locator.identities
+        ann, twin = place.people["ann"], place.enrol("twin")
+        registry = PatientRegistry(
+            place.tables, doctor.consoles.routes.sessions.employer.ledger, place.organisation.custodian
+        )
+        await registry.decide(ann.did, twin.did, is_merged=True)
+        await registry.sender.send_all()
+        assert (await identities.of(twin.did)).identifiers == ((NATIONAL, "756"),)
+        place.submit(twin, PatientSeparate(twin.did, ann.did))
+        assert [(await identities.of(one.did)).identifiers for one in (ann, twin)] == [((NATIONAL, "756"),), ()]
 
 
 @pytest.mark.slow

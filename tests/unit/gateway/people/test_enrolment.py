@@ -10,9 +10,11 @@ import trio
 from msgspec.structs import replace
 from starlette.requests import Request
 
+from p2pledger.custodian.adt.mllp import Frame
+from p2pledger.custodian.adt.receiver import Receiver
 from p2pledger.custodian.patients.details import PatientRecord
 from p2pledger.custodian.patients.enrolment_rows import WAITING
-from p2pledger.custodian.patients.index import PeopleTable
+from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.gateway import bulk_enrolment
 from p2pledger.gateway.disclosure.journal import sender as journal_sender
 from p2pledger.gateway.upstream.traits import PROFILES, ServerTraits
@@ -23,8 +25,10 @@ from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.identity.directory import identity_of
 from p2pledger.health.protocol_versions import KNOWN
+from p2pledger.home.config import AdtSection
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.enrolment import objection
+from tests.support.custodian.adt_feed import message, pid
 from tests.unit.gateway.enrolling import MRN, Hospital, first_day, hospital_in, link, peer_activity, person
 from tests.unit.gateway.place import PATIENT, ids
 
@@ -302,6 +306,22 @@ async def test_a_strangers_death_is_not_hers_after_her_own_separation(hospital: 
     if is_withdrawn_first:
         await hospital.directory("alive", ann.did.hex())
     assert await listed() == {stranger: True}
+
+
+@pytest.mark.parametrize("is_separated", [False, True])
+async def test_a_message_that_she_lives_withdraws_only_a_duplicates_death(hospital: Hospital, is_separated) -> None:
+    place, registry = hospital.place, hospital.registry
+    ann, other = place.patient("ann"), place.patient("other").did
+    PeopleTable(place.tables).enter({(MRN, "1"): Person(ann.organisation, ann.did)})
+    await registry.decide(ann.did, other, is_merged=True)
+    await registry.sender.send_all()
+    await registry.change(lambda patients: patients.deaths.note(other, b"form", "2027-01"))
+    if is_separated:
+        place.submit(ann, PatientSeparate(ann.did, other))
+    receiver = Receiver(AdtSection(systems={"CITY": MRN}, listen="127.0.0.1:0"), registry, place.tables)
+    assert b"MSA|AA" in await receiver.answer(Frame(message("A08", pid("1", indicator="N")).encode()))
+    noted = await registry.read(lambda patients: [*filter(patients.deaths.is_noted, (ann.did, other))])
+    assert noted == [other] * is_separated
 
 
 async def test_the_desk_splits_an_identity_that_an_earlier_release_has_joined(hospital: Hospital) -> None:
