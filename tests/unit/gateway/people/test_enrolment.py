@@ -12,9 +12,11 @@ from starlette.requests import Request
 
 from p2pledger.custodian.adt.mllp import Frame
 from p2pledger.custodian.adt.receiver import Receiver
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.patients.details import PatientRecord
 from p2pledger.custodian.patients.enrolment_rows import WAITING
 from p2pledger.custodian.patients.index import PeopleTable, Person
+from p2pledger.custodian.patients.reviews import Review
 from p2pledger.gateway import bulk_enrolment
 from p2pledger.gateway.disclosure.journal import sender as journal_sender
 from p2pledger.gateway.upstream.traits import PROFILES, ServerTraits
@@ -26,7 +28,7 @@ from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.identity.directory import identity_of
 from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.home.config import AdtSection
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.wallet.enrolment import objection
 from tests.support.custodian.adt_feed import message, pid
 from tests.unit.gateway.enrolling import MRN, Hospital, first_day, hospital_in, link, peer_activity, person
@@ -365,3 +367,19 @@ async def test_version_2_enrols_and_does_the_rest_after_the_upgrade(
         assert [one.pid for one in hospital.status("ann").merged] == [hospital.pid("twin")]
         assert hospital.log("twin") == [("TREAT", Code.OK)]
         assert len(json.loads((await hospital.directory("claim-code", "Patient/ann")).stdout)) == 2
+
+
+async def test_a_possible_duplicates_objection_outlasts_the_vault_service(hospital: Hospital, monkeypatch) -> None:
+    """The two were never merged, so only the gateway's cached reply ties them together."""
+
+    async def fail(*_: object) -> None:
+        raise Unavailable("the vault service is down")
+
+    hospital.has("ann", "twin")
+    assert ids(await hospital.pulses("ann")) == ["pulse-ann"]
+    await hospital.directory("object", "Patient/twin", *hospital.form())
+    review = Review(hospital.pid("ann"), hospital.pid("twin"), "shared identifier")
+    await hospital.registry.change(lambda patients: patients.reviews.add(review, inherits=True))
+    assert (await hospital.pulses("ann")).status_code == 403
+    monkeypatch.setattr(CustodianClient, "chart_names", fail)
+    assert (await hospital.pulses("ann")).status_code == 403
