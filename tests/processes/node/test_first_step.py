@@ -6,6 +6,7 @@ stands in for the old one; with RELEASED=FOLDER (`make first-step`) the released
 
 import json
 import os
+import re
 import tarfile
 from collections.abc import Iterator
 from contextlib import closing
@@ -87,7 +88,11 @@ async def test_a_chain_of_0_1_0_goes_on_by_rules_2(tmp_path):
             await cluster.stop(forgotten)
         else:
             assert await cluster.wait_end(forgotten) == 78
-            assert f"adopted protocol version 2 from height {last + 1}" in cluster.member(forgotten).log_tail()
+            # The message names the height only if the node reached it before its peers told it of the new version.
+            said = rf"adopted protocol version 2( from height {last + 1})?, but this release supports only"
+            assert re.search(said, cluster.member(forgotten).log_tail())
+            with ledger_of(cluster.homes[forgotten]) as ledger:
+                assert ledger.tip() <= last
         await cluster.start(forgotten)
         await cluster.wait_ready(forgotten)
         await reaches(cluster, [forgotten], last + 5)
@@ -98,11 +103,16 @@ async def test_a_chain_of_0_1_0_goes_on_by_rules_2(tmp_path):
         assert len(chains) == 1
 
 
-def hashes(folder: Path, upto: int) -> Iterator[bytes]:
-    """Of the blocks that a stopped node has committed."""
+def ledger_of(folder: Path) -> closing[LmdbLedgerStore]:
+    """Open the ledger of a stopped node."""
     home = Home.load(folder, {})
     founding = home.founding
-    with closing(LmdbLedgerStore(home.ledger, founding.chain, home.node, founding.header.hash)) as ledger:
+    return closing(LmdbLedgerStore(home.ledger, founding.chain, home.node, founding.header.hash))
+
+
+def hashes(folder: Path, upto: int) -> Iterator[bytes]:
+    """Of the blocks that a stopped node has committed."""
+    with ledger_of(folder) as ledger:
         yield from (ledger.committed_hash(Height(one)) for one in range(1, upto + 1))
 
 
