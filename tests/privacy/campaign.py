@@ -31,6 +31,7 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "vault-feed": 3,
     "vault-ways": 4,
     "backlog": 4,
+    "review": 8,
 }
 """The seeds of each run count from 0."""
 VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))

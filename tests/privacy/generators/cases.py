@@ -22,6 +22,7 @@ from tests.privacy.generators.scenes import (
     long_chart,
     night_shift,
     protection,
+    review,
     stays,
     vault_feed,
     vault_ways,
@@ -34,7 +35,7 @@ from tests.privacy.oracle.steps import Ask, Case, Restart
 
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
-SCENES |= {"backlog": backlog}
+SCENES |= {"backlog": backlog, "review": review}
 
 
 def generate(mode: str, seed: int) -> Case:

@@ -91,6 +91,9 @@ def patient(record: Record, chart: Chart, merges: Sequence[Merge]) -> Resource:
             old = {"system": CHART_NUMBERS, "value": merge.duplicate}
             found["link"] = [{"type": "replaces", "other": {"identifier": old}}]
             found["identifier"].append(old | {"use": "old"})
+        if chart.id == merge.survivor and merge.awaits_review:
+            use = {"use": "old"} if merge.how == "old number" else {}
+            found["identifier"].append({"system": CHART_NUMBERS, "value": merge.duplicate} | use)
         if chart.id == merge.duplicate and merge.how == "survivor's number":
             number = {"system": CHART_NUMBERS, "value": merge.survivor}
             found["link"] = [{"type": "replaced-by", "other": {"identifier": number}}]

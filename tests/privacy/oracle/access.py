@@ -324,7 +324,8 @@ class Access(Labelling):
         return [one for one in found if one.reader in (ANYBODY, OURS, caller.subject)]
 
     def merges(self, chart: str) -> list[Merge]:
-        return [one for one in self.state.merges if one.other(chart)]
+        found = (one for one in self.state.merges if one.other(chart))
+        return [one for one in found if chart == one.survivor or not one.awaits_review]
 
     def identities(self, chart: str) -> list[str]:
         """Return a chart, and the charts whose restrictions hold for it."""

@@ -1,12 +1,14 @@
 """What patients decide: permissions, objections and blocks, and the merges that carry restrictions further."""
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, get_args
 
 ANYBODY = "anybody"
 CARE = ("TREAT", "HPAYMT", "HOPERAT")
 EXPIRY_S = 200.0
 """When the consents that expire do so, in seconds after the start of a case."""
+Suspicion = Literal["old number", "second number"]
+"""The survivor's Patient has no link, but lists the duplicate's record number: marked as old, or beside its own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,15 +55,22 @@ class Consent:
 
 @dataclass(frozen=True, slots=True)
 class Merge:
-    """The statement that two charts at one hospital belong to one person."""
+    """The statement, or only the suspicion, that two charts at one hospital belong to one person."""
 
     number: int
     survivor: str
     duplicate: str
-    how: Literal["desk", "links", "survivor's link", "duplicate's link", "number", "survivor's number"] = "desk"
+    how: Literal["desk", "links", "survivor's link", "duplicate's link", "number", "survivor's number"] | Suspicion = (
+        "desk"
+    )
     """At the desk, or on the upstream server: by links on both or one of the Patients, or by the old record number."""
     has_vanished: bool = False
     """Whether the links were removed later, which nobody has confirmed."""
+
+    @property
+    def awaits_review(self) -> bool:
+        """Whether the two may be different people. Then only the duplicate's restrictions reach the survivor."""
+        return self.how in get_args(Suspicion)
 
     def other(self, chart: str) -> str | None:
         return {self.survivor: self.duplicate, self.duplicate: self.survivor}.get(chart)

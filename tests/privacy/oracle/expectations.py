@@ -223,7 +223,7 @@ class Oracle(Access):
         for chart in (one for one in self.state.charts if one.person == named.person):
             is_hers = chart.site == OURS and (settings.mode == "wallet" or not settings.in_vault(OURS))
             found[chart.id] = need = DUE if is_hers or not caller.is_patient else OPTIONAL
-            for merge in self.merges(chart.id):
+            for merge in (one for one in self.merges(chart.id) if not one.awaits_review):
                 is_followed = not merge.has_vanished and not caller.patient and self._is_open(caller, chart.id)
                 other = merge.other(chart.id)
                 found[other] = min(need, self.duplicate_need(chart.site)) if is_followed else OPTIONAL

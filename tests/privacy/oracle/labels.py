@@ -120,7 +120,7 @@ class Labelling:
 
     def between_patients(self) -> Iterator[Inheritance]:
         """Yield the ways between merged Patients. A vault takes some seconds to relabel them."""
-        for merge in self.state.merges:
+        for merge in (one for one in self.state.merges if not one.awaits_review):
             pair = [self.state.current.get(f"Patient/{one}") for one in (merge.survivor, merge.duplicate)]
             for source, heir in permutations(filter(None, pair), 2):
                 is_sure = not merge.has_vanished and not self.state.settings.in_vault(heir.site)
