@@ -11,7 +11,7 @@ deactivated has no access, whatever the file says.
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from threading import RLock
 from typing import get_args
@@ -19,6 +19,7 @@ from typing import get_args
 import structlog
 import trio
 
+from p2pledger.custodian.access_log.spool import is_written_soon
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.staff.account_rows import REVISION
 from p2pledger.custodian.staff.accounts import StaffAccounts
@@ -97,7 +98,10 @@ class StaffListReader:
     """Reads one organisation's staff list. Its plain methods block, so call them in a thread, and raise StoreError."""
 
     def __init__(self) -> None:
-        self._saved: StaffFiles | None = None
+        self._last: StaffFiles | None = None
+        """The files as they were last read, if they were usable."""
+        self._unsaved: dict[bytes, bytes] | None = None
+        """The rows of the last usable list, until the database has accepted them."""
         self._reported: str | None = None
         self._pushed, self._lock = PushedStore(), RLock()
         self._awaited = b""
@@ -122,10 +126,18 @@ class StaffListReader:
             listed = self._listed(files, path, tables)
             if listed.unusable:
                 raise InvalidInput(listed.unusable)
-            if files != self._saved and not tables.is_on_copy:
-                self._save(files, path, tables)
+            if files != self._last and not tables.is_on_copy:
+                text = b"" if files.data is None else _text(files.data, str(path)).encode()
+                self._unsaved = {_TEXT: text, _RULES: files.rules, _UNUSABLE_SINCE: b""}
+                self._last, self._reported = files, None
+                self.try_saving(tables)
                 _report(listed)
             return self._with_pushed(listed, files.rules, self.pushed(tables))
+
+    def try_saving(self, tables: Tables) -> None:
+        """Save the last usable list if that is still due. A database that takes no writes must not lock staff out."""
+        if self._unsaved is not None and not is_written_soon(partial(self._save, tables)):
+            log.warning("staff_list_not_saved", reason="the vault service's database accepts no writes")
 
     def examine(self, path: Path, tables: Tables) -> StaffList:
         """Return the staff list for a report, even if it is `unusable`. Raise InvalidInput if it is not a list."""
@@ -139,7 +151,7 @@ class StaffListReader:
             try:
                 return self.current(path, tables)
             except InvalidInput as error:
-                self._saved = None
+                self._last = None
                 if str(error) != self._reported:
                     self._reported = str(error)
                     log.error("staff_list_unusable", reason=str(error))
@@ -190,12 +202,16 @@ class StaffListReader:
             return _NOBODY
         return files.examine(path)
 
-    def _save(self, files: StaffFiles, path: Path, tables: Tables) -> None:
-        text = b"" if files.data is None else _text(files.data, str(path)).encode()
-        tables.put(TABLE, {_TEXT: text, _RULES: files.rules, _UNUSABLE_SINCE: b""})
-        self._saved, self._reported = files, None
+    def _save(self, tables: Tables) -> None:
+        with tables.transaction() as rows:
+            unsaved = self._unsaved  # Read it only now, so that a write which has waited stores no older list.
+            rows.put(TABLE, unsaved or {})
+        if self._unsaved is unsaved:
+            self._unsaved = None
 
     def _fallback(self, tables: Tables, now_ms: int) -> StaffList | None:
+        if self._unsaved is not None:  # The saved list may still have somebody who has left.
+            self._save(tables)
         since = tables.get(TABLE, _UNUSABLE_SINCE)
         if not since and not tables.is_on_copy:
             tables.put(TABLE, {_UNUSABLE_SINCE: str(now_ms).encode()})

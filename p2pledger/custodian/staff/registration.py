@@ -444,6 +444,7 @@ class Staff:
         A change that the chain refuses is retried on the next run. Raises Unavailable, or InvalidInput if the list is
         unusable, in which case nobody is suspended.
         """
+        await trio.to_thread.run_sync(self._reader.try_saving, self.tables)
         if not await trio.to_thread.run_sync(self.tables.count, TABLE):
             return 0
         staff = await trio.to_thread.run_sync(self._reader.current, self.path, self.tables)

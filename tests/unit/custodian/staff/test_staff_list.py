@@ -1,11 +1,14 @@
 """Staff lists as personnel systems export them: only a known yes grants, and a doubtful row costs only itself."""
 
 import json
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from p2pledger.custodian.access_log import spool
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.staff import list_file as staff_file
 from p2pledger.custodian.staff.list_file import FALLBACK_MS, TABLE, StaffListReader
@@ -266,6 +269,27 @@ def test_the_last_usable_list_counts_for_three_days_even_across_restarts(tmp_pat
     assert anna_at(NOW_MS) == anna_at(NOW_MS + FALLBACK_MS - 1) == NURSE
     with pytest.raises(Unavailable):
         anna_at(NOW_MS + FALLBACK_MS)
+
+
+@pytest.mark.parametrize("is_retried", [True, False])
+def test_a_new_list_counts_while_it_cannot_be_saved_and_is_the_fallback_later(
+    tmp_path: Path, tables: Tables, monkeypatch: pytest.MonkeyPatch, is_retried: bool
+) -> None:
+    path, reader = tmp_path / "staff.csv", StaffListReader()
+    path.write_text("subject,role,until\nanna,nurse,\nbea,nurse,\n")
+    assert reader.employee(path, tables, "bea", NOW_MS) is not None
+    path.write_text("subject,role,until\nanna,nurse,\n")
+    monkeypatch.setattr(spool, "WAIT_S", 0.01)
+    with closing(sqlite3.connect(tables.location.file)) as locker:
+        locker.execute("BEGIN IMMEDIATE")
+        for one in (reader, StaffListReader()):
+            assert [one.employee(path, tables, name, NOW_MS) for name in ("anna", "bea")] == [NURSE, None]
+    monkeypatch.undo()
+    if is_retried:
+        reader.try_saving(tables)
+        reader = StaffListReader()
+    path.write_text("")
+    assert [reader.employee(path, tables, name, NOW_MS) for name in ("anna", "bea")] == [NURSE, None]
 
 
 def test_the_stored_copy_keeps_its_format(tmp_path: Path, tables: Tables) -> None:
