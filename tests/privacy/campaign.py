@@ -32,6 +32,8 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "vault-ways": 4,
     "backlog": 4,
     "review": 8,
+    "read-only": 8,
+    "relapse": 4,
 }
 """The seeds of each run count from 0."""
 VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))

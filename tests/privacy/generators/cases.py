@@ -22,6 +22,8 @@ from tests.privacy.generators.scenes import (
     long_chart,
     night_shift,
     protection,
+    read_only,
+    relapse,
     review,
     stays,
     vault_feed,
@@ -35,7 +37,7 @@ from tests.privacy.oracle.steps import Ask, Case, Restart
 
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
-SCENES |= {"backlog": backlog, "review": review}
+SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 
 
 def generate(mode: str, seed: int) -> Case:

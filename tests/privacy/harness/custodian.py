@@ -1,8 +1,11 @@
 """A hospital's real custodian service, with its vault, its staff list and its patients' logs."""
 
 import json
+import sqlite3
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import closing
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import trio
@@ -53,6 +56,7 @@ class Custodian:
         folder.mkdir(mode=0o700)
         self.tables = Tables(folder / "office.db", self.wallet.custodian)
         self.vault = Vault(MemoryStore(), self.wallet.custodian.box)
+        self._is_read_only = False
         self.write_staff_list(STAFF)
 
     async def start(self, nursery: trio.Nursery, nodes: Sequence[Node], own: Collection, partners: Collection) -> None:
@@ -101,6 +105,18 @@ class Custodian:
         nursery.start_soon(self.service.patients.send_always)
         nursery.start_soon(self.service.staff.check_always)
         nursery.start_soon(self.service.staff.retry_deferred_forever)
+
+    def set_read_only(self, *, is_read_only: bool) -> None:
+        """Make every write to the database fail, or work again."""
+        if is_read_only == self._is_read_only:
+            return
+        self._is_read_only = is_read_only
+        with closing(sqlite3.connect(self._folder / "office.db")) as store, store:
+            tables = store.execute("SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'")
+            for (table,), event in product(tables.fetchall(), ("INSERT", "UPDATE", "DELETE")):
+                name = f"no_{event}_{table}"
+                refusal = f"CREATE TRIGGER {name} BEFORE {event} ON {table} BEGIN SELECT RAISE(FAIL, 'full'); END"
+                store.execute(refusal if is_read_only else f"DROP TRIGGER {name}")
 
     def write_staff_list(self, listed: Mapping[str, Employee]) -> None:
         rows = [f"{name},{one.role},,{one.emergency},{one.status}" for name, one in listed.items()]

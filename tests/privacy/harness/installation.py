@@ -296,6 +296,7 @@ class Installation:
             server.outage = min(outages & {"upstream", "lookups", "incomplete", "wrong patient"}, default=None)
         for one in self.gateways:
             one.fail_writes(outages)
+        self.custodians[OURS].set_read_only(is_read_only="custodian's database" in outages)
         ports = {
             "node": addresses.NODE_PORTS[:1],
             "all nodes": addresses.NODE_PORTS,

@@ -49,6 +49,8 @@ def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> 
         and isinstance(exchange.ask.query, queries.Search | queries.Everything)
     ):
         down -= {"other member"}
+    if settings.mode == "overlay" and not _needs_store(exchange) and _has_read_before(judge, exchange):
+        down -= {"custodian's database"}
     if _opens_emergency_summary(exchange):  # The vault service has it.
         down -= {"upstream"}
     if not down or (down == {"node"} and settings.mode in ("overlay", "vault") and not settings.nodes_are_old):
@@ -84,6 +86,13 @@ def _needs_store(exchange: Exchange) -> bool:
     return (
         not isinstance(exchange.ask.query, queries.Search | queries.Summary) or exchange.query is not exchange.ask.query
     )
+
+
+def _has_read_before(judge: Judge, exchange: Exchange) -> bool:
+    """Return whether the reader and all patients were known to the vault service before its database failed."""
+    earlier = (one for one in judge.transcript.before(exchange) if not one.state.outages)
+    subject = exchange.ask.caller.subject
+    return exchange.state.settings.is_enrolled and any(one.ask.caller.subject == subject for one in earlier)
 
 
 def _waits_for_chain(judge: Judge, exchange: Exchange) -> bool:

@@ -24,11 +24,11 @@ In the mode `at` they are read below `/at/NAME`, and in the mode `wallet` throug
 """
 
 Outage = Literal[
-    "quorum", "node", "all nodes", "gateway's nodes", "custodian", "disk", "database",
+    "quorum", "node", "all nodes", "gateway's nodes", "custodian", "disk", "database", "custodian's database",
     "upstream", "lookups", "incomplete", "wrong patient", "other member",
 ]  # fmt: skip
 """With `gateway's nodes`, only the vault service reaches them. A full `disk` stops the gateway's access details, and
-`database` everything that it writes, for which a gateway may have a spool.
+`database` everything that it writes, for which a gateway may have a spool. The `custodian's database` can still be read.
 """
 NO_DECISIONS = frozenset({"quorum", "all nodes", "gateway's nodes"})
 """The outages in which the gateway gets no decision from the chain."""
