@@ -28,8 +28,9 @@ from p2pledger.custodian.reads.duplicates import own_duplicates
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
+from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.vault import Vault
-from p2pledger.records.wire.discovery_wire import IDENTIFIERS_MAX, TEXT_MAX, SharedIdentity
+from p2pledger.records.wire.discovery_wire import IDENTIFIERS_MAX, TEXT_MAX, IdentityReply, SharedIdentity
 
 _INDEXING_S = 5.0
 """How long a lookup waits for new batches to be indexed."""
@@ -69,22 +70,23 @@ class SharedIdentities:
         return identity if identity.identifiers else SharedIdentity()
 
     async def in_systems(
-        self,
-        pid: bytes,
-        systems: Collection[str],
-        on_server: Sequence[Identifier] | None = None,
-        *,
-        is_alone: bool = False,
+        self, pid: bytes, systems: Collection[str], on_server: Sequence[Identifier] | None = None
     ) -> SharedIdentity:
         """Like `of`, but for these systems and in their spelling. A gateway can share others with each member.
 
         `on_server` has the identifiers in her Patient resource, if a gateway has just read that from its FHIR server.
-        `is_alone` leaves out those of her merged identities.
         """
+        return (await self.with_merged(pid, systems, on_server, is_alone=False)).identity
+
+    async def with_merged(
+        self, pid: bytes, systems: Collection[str], on_server: Sequence[Identifier] | None, *, is_alone: bool
+    ) -> IdentityReply:
+        """Like `in_systems`, and name the merged identities whose identifiers count. With `is_alone`, none do."""
         spelt = {one.removesuffix("/"): one for one in systems}
         group = (pid, *await self.duplicates(pid))
         found, born = await trio.to_thread.run_sync(self._of_person, group, spelt.keys(), on_server, is_alone)
-        return SharedIdentity(tuple((spelt[system], value) for system, value in found[:IDENTIFIERS_MAX]), born)
+        identity = SharedIdentity(tuple((spelt[system], value) for system, value in found[:IDENTIFIERS_MAX]), born)
+        return IdentityReply(identity, () if is_alone else (*map(Bytes16, group[1:]),))
 
     async def duplicates(self, pid: bytes) -> list[bytes]:
         """Return the identities that are merged with a patient. Her own separation is recorded only on the chain."""

@@ -142,7 +142,6 @@ from p2pledger.records.wire.discovery_wire import (
     GetBirthDate,
     GetIdentity,
     GetRegistration,
-    IdentityReply,
     KeepEmergencyNote,
     ListEmergencyNotes,
     MergedReply,
@@ -495,8 +494,7 @@ class CustodianDispatcher:
                 return BirthDate(await self.identities.birth_date(request.pid))
             case GetIdentity():
                 asked = request.pid, request.systems, request.on_server
-                merged = () if request.is_alone else (*map(Bytes16, await self.identities.duplicates(request.pid)),)
-                return IdentityReply(await self.identities.in_systems(*asked, is_alone=request.is_alone), merged)
+                return await self.identities.with_merged(*asked, is_alone=request.is_alone)
             case GetRegistration():
                 found = await trio.to_thread.run_sync(registered_patient, self._directory, self.lost, request.pid)
                 return RegistrationReply(found)
