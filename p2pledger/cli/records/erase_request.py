@@ -19,7 +19,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.custodian.erasure.decision import ErasureDecider
+    from p2pledger.custodian.erasure.decision import ErasureDecider, Remainder
     from p2pledger.custodian.erasure.letters import ErasureLetters
     from p2pledger.custodian.erasure.steps import EraseLetter
     from p2pledger.health.records.commitments import RecordRef
@@ -131,7 +131,8 @@ def decide(
     if not further:
         opened = _open_letter(letters, _pending_request(connection, erase_id), letter)
         staying = {ref for text in kept for ref in _refs(text, decider.batch_size)}
-        _warn_about_other_copies(decider.remaining_copies(opened, staying))
+        for left in decider.remainders(opened, staying):
+            _warn_about_remainder(left, opened.pid)
         connection.ask(connection.organisation().account, partial(register_replica_holders, connection))
         further = decider.accept(opened, staying, basis, reason)
     letters.forget(erase_id)
@@ -180,13 +181,21 @@ def _say_next_steps(connection: Connection, erase_id: bytes, further: "Sequence[
     say(f"the further erasures cover {counted(versions, 'other version or file', 'other versions or files')}")
 
 
-def _warn_about_other_copies(found: "Sequence[RecordRef]") -> None:
-    if found:
-        more = f" and {len(found) - 3} more" if len(found) > 3 else ""
-        say(
-            "warning: other copies or versions of these records will remain, because nobody asked to erase them: "
-            f"{', '.join(map(str, found[:3]))}{more}"
-        )
+def _warn_about_remainder(left: "Remainder", pid: bytes) -> None:
+    """Name the copies and files that a decision about `pid` leaves, and the command that erases them."""
+    where = "" if left.pid == pid else " in the chart of a merged identity"
+    reason = "you keep them or a remaining record may need them" if left.is_needed else "nobody asked to erase them"
+    more = f" and {len(left.refs) - 3} more" if len(left.refs) > 3 else ""
+    say(
+        f"warning: other copies, versions or files of these records will remain{where}, because {reason}: "
+        f"{', '.join(map(str, left.refs[:3]))}{more}"
+    )
+    records, first = " ".join(f"--record {ref}" for ref in left.refs), left.refs[0]
+    say(
+        f"if you are sure that they must go{' nevertheless' if left.is_needed else ' too'}, request that, and then "
+        f"decide it: p2pledger erase request --pid {left.pid.hex()} {records} "
+        f"--letter {first.batch_id.hex()[:8]}-{first.index}.letter"
+    )
 
 
 def _all_erasures(connection: Connection, pid: bytes | None) -> "list[Erasure]":

@@ -4,6 +4,7 @@ The custodian erases the records' other versions, and the files that only they h
 `versions.py`).
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -11,7 +12,7 @@ from typing import NamedTuple
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import patient_consents, patient_status
 from p2pledger.client.plurals import counted
-from p2pledger.custodian.erasure.files import DocumentFiles
+from p2pledger.custodian.erasure.files import DocumentFiles, files_needed
 from p2pledger.custodian.erasure.steps import EraseLetter, further_copies, indices_of, letters_of, parts_of
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
@@ -47,6 +48,15 @@ class _Affected(NamedTuple):
     """Their other versions, and the files that only they have."""
     broken: Mapping[str, Sequence[RecordRef]]
     """Those of the records that hold a file which is still needed, by the file's id."""
+
+
+class Remainder(NamedTuple):
+    """Copies and files that a decision leaves in one chart. One further request can erase them."""
+
+    pid: bytes
+    is_needed: bool
+    """Whether the decision keeps them, or they are files that a remaining record may need."""
+    refs: list[RecordRef]
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,9 +111,22 @@ class ErasureDecider:
         return letters
 
     def remaining_copies(self, letter: EraseLetter, kept: Collection[RecordRef] = ()) -> list[RecordRef]:
-        """Return the copies of the erased records that would remain, because nobody asked to erase them."""
+        """Return the copies and files of the erased records that would remain, in her chart or a merged one."""
         leaving, versions, _ = self._affected(letter, kept)
-        return further_copies(self.vault, letter.pid, {*leaving, *versions})
+        return further_copies(self.vault, letter.pid, {*leaving, *versions}, self.merged_with(letter.pid))
+
+    def remainders(self, letter: EraseLetter, kept: Collection[RecordRef]) -> list[Remainder]:
+        """Return what `remaining_copies` does, grouped into the requests that would erase it."""
+        leaving, versions, _ = self._affected(letter, kept)
+        going, merged = {*leaving, *versions}, self.merged_with(letter.pid)
+        if not (remaining := further_copies(self.vault, letter.pid, going, merged)):
+            return []
+        manifests = [manifest for pid in (letter.pid, *merged) for manifest in self.vault.chart(pid)]
+        needed = {*kept, *files_needed(self.vault, manifests, going | self._decided(letter.pid, manifests))}
+        pids, groups = {x.batch_id: x.pid for x in manifests}, defaultdict[tuple[bytes, bool], list[RecordRef]](list)
+        for ref in remaining:
+            groups[pids[ref.batch_id], ref in needed].append(ref)
+        return [Remainder(pid, is_needed, refs) for (pid, is_needed), refs in groups.items()]
 
     def batch_size(self, batch: bytes) -> int:
         """Return the number of records that a batch was stored with."""

@@ -1,4 +1,7 @@
-"""Work out which files are erased with their documents. Erasure cannot be undone, so in doubt a file stays."""
+"""Work out which files are erased with their documents. Erasure cannot be undone, so in doubt a file stays.
+
+A file that stays is reported, so `files_left` follows every link, however doubtful.
+"""
 
 import json
 import re
@@ -17,6 +20,8 @@ from p2pledger.records.vault import Vault
 
 _ADDRESS = re.compile(rb"(?:Binary\\?/|urn:uuid:)([\w.-]+)")
 """Finds a file's id in any text, such as a narrative. JSON may escape a slash."""
+_DOCUMENTS = WITH_FILES | {"Consent"}
+"""The types whose attachments are erased with them."""
 _NEED_NO_FILES = frozenset({"AuditEvent", "Binary", "Provenance"})
 _ANY = "*"
 """Stands for the files of a document that is lost or damaged."""
@@ -61,13 +66,36 @@ class DocumentFiles:
         return [ref for some in self.pieces[file].values() for ref in some]
 
 
+def files_left(vault: Vault, manifests: Sequence[Manifest], erased: Collection[RecordRef]) -> set[RecordRef]:
+    """Return the remaining records of the files that the `erased` records may point to, or are a part of."""
+    if not (holding := records_of_files(manifests)):
+        return set()
+    files = {file for file, held in holding.items() if any(one in erased for one in held)}
+    damaged = dict[bytes, Manifest]()
+    for manifest, entry, targets in _entries(manifests):
+        if entry.resource_type != "Binary" and manifest.ref(entry.index) in erased:
+            files |= (found := {*_mentioned_by(vault, manifest, entry, targets)})
+            if _ANY in found:
+                damaged[manifest.batch_id] = manifest
+    if damaged:  # Such a document may have any file that came with it, or that no other record has.
+        files |= records_of_files(damaged.values()).keys() | (holding.keys() - {*_mentioned(vault, manifests, erased)})
+    return {ref for file in files for ref in holding.get(file, ()) if ref not in erased}
+
+
+def files_needed(vault: Vault, manifests: Sequence[Manifest], erased: Collection[RecordRef]) -> set[RecordRef]:
+    """Return the records of the files that a remaining record may need."""
+    holding = records_of_files(manifests)
+    in_use = {*_mentioned(vault, manifests, erased)} if holding else set[str]()
+    return {ref for file, held in holding.items() if file in in_use or _ANY in in_use for ref in held}
+
+
 def _pieces(vault: Vault, manifests: Sequence[Manifest], documents: Collection[RecordRef]) -> dict[str, _Pieces]:
     """Return the files that these documents certainly have. One that is lost or damaged has none."""
     holding, found = records_of_files(manifests), defaultdict[str, _Pieces](dict)
     sources = {one.batch_id: one.sources for one in manifests}
     ids = {one.ref(entry.index): entry.resource_id for one in manifests for entry in one.entries}
     for manifest, entry, targets in _entries(manifests) if holding else ():
-        is_wanted = entry.resource_type in WITH_FILES and manifest.ref(entry.index) in documents
+        is_wanted = entry.resource_type in _DOCUMENTS and manifest.ref(entry.index) in documents
         if not is_wanted or (data := _read(vault, manifest, entry)) is None:
             continue
         urls = tuple(targets.get(one, one) for one in file_addresses(json.loads(data)))
@@ -81,13 +109,16 @@ def _pieces(vault: Vault, manifests: Sequence[Manifest], documents: Collection[R
 def _mentioned(vault: Vault, manifests: Sequence[Manifest], erased: Collection[RecordRef]) -> Iterator[str]:
     """Yield the ids of the files that the remaining records mention in any way."""
     for manifest, entry, targets in _entries(manifests):
-        if entry.resource_type in _NEED_NO_FILES or manifest.ref(entry.index) in erased:
-            continue
-        if (data := _read(vault, manifest, entry)) is not None:
-            yield from _ids_in(data)
-        elif entry.resource_type in WITH_FILES:
-            yield _ANY
-        yield from (file_id(one) for one in targets.values() if one.startswith("Binary/"))
+        if entry.resource_type not in _NEED_NO_FILES and manifest.ref(entry.index) not in erased:
+            yield from _mentioned_by(vault, manifest, entry, targets)
+
+
+def _mentioned_by(vault: Vault, manifest: Manifest, entry: ManifestEntry, targets: Mapping[str, str]) -> Iterator[str]:
+    if (data := _read(vault, manifest, entry)) is not None:
+        yield from _ids_in(data)
+    elif entry.resource_type in _DOCUMENTS:
+        yield _ANY
+    yield from (file_id(one) for one in targets.values() if one.startswith("Binary/"))
 
 
 def _ids_in(data: bytes) -> Iterator[str]:

@@ -31,6 +31,7 @@ from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.backup.vault import Backups, BackupSet
 from p2pledger.custodian.erasure.buckets import erase_own_versions, erase_versions
+from p2pledger.custodian.erasure.files import files_left
 from p2pledger.custodian.erasure.rows import ErasureRows, table_of
 from p2pledger.custodian.file_import import put_missing
 from p2pledger.custodian.patient_rights.complaints import Complaints
@@ -56,7 +57,6 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import BoxKey, Domain, SigningKey, sha256, signed_bytes, verify
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, ChainId, Millis, Signature
-from p2pledger.records.attached_files import attached_files, records_of_files
 from p2pledger.records.manifest import Manifest, copies_of, open_record, seal_manifest
 from p2pledger.records.objects.objects import ObjectStore, is_content
 from p2pledger.records.vault import Vault, names_of
@@ -126,12 +126,15 @@ def letters_of(pid: bytes, refs: Collection[RecordRef]) -> list[EraseLetter]:
     return [EraseLetter.of(pid, portion) for portion in portions]
 
 
-def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> list[RecordRef]:
-    """Return the other copies and versions of these records, and their files. Raises like `Vault.chart`."""
-    manifests = list(vault.chart(pid))
-    holding = records_of_files(manifests)
-    files = attached_files(vault, manifests) if holding else {}
-    contents = {held for ref in refs if ref in files for file in files[ref].ids for held in holding.get(file, ())}
+def further_copies(
+    vault: Vault, pid: bytes, refs: Collection[RecordRef], merged: Sequence[bytes] = ()
+) -> list[RecordRef]:
+    """Return the other copies and versions of these records, and their files, also in the charts `merged` with hers.
+
+    Raises like `Vault.chart`.
+    """
+    manifests = [manifest for one in (pid, *merged) for manifest in vault.chart(one)]
+    contents = files_left(vault, manifests, refs)
     chart = [
         (manifest.ref(entry.index), copies_of(entry), sources.get(entry.index, ""))
         for manifest in manifests

@@ -193,6 +193,30 @@ def test_other_copies_of_an_erased_record_are_told(town: Town) -> None:
     assert f"remain, because nobody asked to erase them: {batches[1]}/0" in decided.stderr
 
 
+def test_the_command_that_the_decision_prints_erases_a_file_that_stays(town: Town) -> None:
+    town.enrol("photo.wallet", "patient")
+    who, given = town.as_person("photo.wallet"), ["--patient", town.file("photo.card"), "--without-release"]
+    town.file("photo.card", run("wallet", "card", *who).stdout)
+    message = {"resourceType": "Communication", "id": "m", "subject": {"reference": "Patient/p"}}
+    message |= {"payload": [{"contentReference": {"reference": "Binary/1"}}]}
+    photo = {"resourceType": "Binary", "id": "1", "contentType": "text/plain", "data": "d2VsbA=="}
+    bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": message}, {"resource": photo}]}
+    (row,) = shown("record", "ingest", town.file("photo.json", json.dumps(bundle)), *given, *town.as_organisation())
+
+    def decided(request: list[str], name: str) -> str:
+        erasure = shown(*request, "--letter", town.file(name))["events"][0]["erase_id"]
+        told = run("erase", "decide", erasure, "--letter", town.file(name), *town.as_organisation()).stderr
+        for step in ("run", "certify"):
+            run("erase", step, erasure, *town.as_organisation())
+        return str(told)
+
+    told = decided(["erase", "request", "--record", f"{row['batch']}/0", *who], "message.letter")
+    assert f"will remain, because nobody asked to erase them: {row['batch']}/1" in told
+    *command, _, name = told.partition("decide it: p2pledger ")[2].splitlines()[0].split()
+    assert "warning" not in decided([*command, *town.as_organisation()], name)
+    assert "E_ERASED" in said(run("record", "open", f"{row['batch']}/1", *town.as_organisation(), expect=4))
+
+
 def test_a_machine_that_must_wait_for_another_says_that_its_backups_were_replaced(town: Town, batch: str) -> None:
     run("vault", "backup", "create", "--to", town.file("waiting sets"), "--home", town.home())
     tables, other = tables_of(Home.load(town.home(), {})), bytes(8)

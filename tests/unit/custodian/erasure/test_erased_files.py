@@ -7,10 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from p2pledger.custodian.erasure.decision import ErasureDecider
+from p2pledger.custodian.erasure.decision import ErasureDecider, Remainder
 from p2pledger.custodian.erasure.steps import EraseLetter
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.records.attached_files import records_of_files
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
 from p2pledger.records.wholes import Whole
@@ -53,6 +54,23 @@ async def test_a_file_stays_for_a_letter_in_a_merged_chart(tmp_path: Path) -> No
         await erase(place, tmp_path, "first", remaining=1)
 
 
+@pytest.mark.slow
+async def test_a_file_in_a_merged_chart_is_reported_and_not_erased(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(letter("first", "Binary/scan"))
+        copy = letter("copy", "Binary/scan") | {"subject": {"reference": "Patient/twin"}}
+        await admit(place, tmp_path, "twin", [copy, file("scan"), *(under("twin", f"Flag/{name}") for name in "abc")])
+        await place.hospital.dispatcher.patients.decide(*PIDS.values(), is_merged=True)
+        vault, twin = place.hospital.ward.vault, PIDS["twin"]
+        scan = [*records_of_files(vault.chart(twin))["scan"]]
+        first = [one.ref(x.index) for one in vault.chart(PID) for x in one.entries if x.resource_id == "first"]
+        decider = ErasureDecider(vault, Mock(), Mock(), lambda _: (), lambda _: Whole(), lambda _: [twin])
+        assert decider.remainders(EraseLetter.of(PID, first), ()) == [Remainder(twin, True, scan)]
+        await erase(place, tmp_path, "first", remaining=1)
+        assert records_of_files(vault.chart(twin))["scan"] == scan
+        await place.hospital.ledger.submit(EraseLetter.of(twin, scan).request("custodian"))
+
+
 def refs(chart: Chart, *names: str) -> list[RecordRef]:
     return [one.ref for name in names for one in chart.found(name)]
 
@@ -68,6 +86,46 @@ def decide(chart: Chart, requested: list[RecordRef], kept: Collection[RecordRef]
 def test_only_a_letters_own_file_is_erased_with_it() -> None:
     chart = Chart([letter("a", "Binary/1"), letter("b", f"{TAL}/Binary/2"), file("1"), file("2")], source=BERG)
     assert decide(chart, refs(chart, A, B)) == {*refs(chart, "Binary/1")}
+
+
+def remaining(chart: Chart, requested: list[RecordRef]) -> list[RecordRef]:
+    decider = ErasureDecider(chart.vault, Mock(), Mock(), lambda _: (), lambda _: Whole(), lambda _: ())
+    return decider.remaining_copies(EraseLetter.of(chart.manifests[0].pid, requested))
+
+
+def test_files_that_are_kept_or_needed_are_reported_apart_from_the_others() -> None:
+    note = record("Composition/note", text={"div": "<div>Binary/1 Binary/2 Binary/3</div>"})
+    chart = Chart([note, letter("b", "Binary/1"), *map(file, "123")])
+    decider = ErasureDecider(chart.vault, Mock(), Mock(), lambda _: (), lambda _: Whole(), lambda _: ())
+    asked = EraseLetter.of(chart.manifests[0].pid, refs(chart, "Composition/note", "Binary/2"))
+    assert decider.remainders(asked, kept=refs(chart, "Binary/2")) == [
+        Remainder(asked.pid, True, refs(chart, "Binary/1", "Binary/2")),
+        Remainder(asked.pid, False, refs(chart, "Binary/3")),
+    ]
+
+
+def test_a_consents_file_is_erased_with_it_unless_a_letter_has_it_too() -> None:
+    form = record("Consent/form", sourceAttachment={"url": "Binary/1"})
+    chart = Chart([form, file("1")])
+    assert decide(chart, refs(chart, "Consent/form")) == {*refs(chart, "Binary/1")}
+    assert not remaining(chart, refs(chart, "Consent/form"))
+    chart = Chart([form, file("1"), letter("a", "Binary/1")])
+    assert not decide(chart, refs(chart, "Consent/form"))
+    assert remaining(chart, refs(chart, "Consent/form")) == refs(chart, "Binary/1")
+
+
+@pytest.mark.parametrize(
+    ("name", "link"),
+    [
+        ("Communication/message", {"payload": [{"contentReference": {"reference": "Binary/1"}}]}),
+        ("Composition/note", {"text": {"div": '<div><img src="Binary/1"/></div>'}}),
+        ("Observation/wound", {"extension": [{"url": "urn:photo", "valueAttachment": {"url": "Binary/1"}}]}),
+    ],
+)
+def test_a_file_that_an_erased_record_only_mentions_is_reported(name: str, link: dict[str, Any]) -> None:
+    chart = Chart([record(name, **link), file("1"), file("2")])
+    assert not decide(chart, refs(chart, name))
+    assert remaining(chart, refs(chart, name)) == refs(chart, "Binary/1")
 
 
 @pytest.mark.parametrize(
@@ -97,7 +155,25 @@ def test_a_file_stays_although_its_id_is_not_valid_fhir(name: str) -> None:
 
 @pytest.mark.parametrize("damaged", ["a", "b"])
 def test_no_file_is_erased_by_a_guess_about_a_damaged_letter(damaged: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    chart, read = Chart([letter("a", "Binary/1"), file("1"), file("2")], [letter("b", "Binary/1")]), Vault.open_entry
+    chart = Chart([letter("a", "Binary/1"), file("1"), file("2")], [letter("b", "Binary/1")])
+    damage(damaged, monkeypatch)
+    assert not decide(chart, refs(chart, A))
+
+
+def test_a_file_stays_for_a_damaged_consent(monkeypatch: pytest.MonkeyPatch) -> None:
+    chart = Chart([letter("a", "Binary/1"), file("1"), record("Consent/form", sourceAttachment={"url": "Binary/1"})])
+    damage("form", monkeypatch)
+    assert not decide(chart, refs(chart, A))
+
+
+def test_the_possible_files_of_a_damaged_letter_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    chart = Chart([letter("a", "Binary/1", "Binary/2"), file("1")], [letter("b", "Binary/3"), file("2"), file("3")])
+    damage("a", monkeypatch)
+    assert {*remaining(chart, refs(chart, A))} == {*refs(chart, "Binary/1", "Binary/2")}
+
+
+def damage(damaged: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    read = Vault.open_entry
 
     def open_entry(vault: Vault, manifest: Manifest, entry: ManifestEntry) -> bytes:
         if entry.resource_id == damaged:
@@ -105,7 +181,6 @@ def test_no_file_is_erased_by_a_guess_about_a_damaged_letter(damaged: str, monke
         return read(vault, manifest, entry)
 
     monkeypatch.setattr(Vault, "open_entry", open_entry)
-    assert not decide(chart, refs(chart, A))
 
 
 def test_a_decision_must_keep_the_file_of_a_remaining_letter() -> None:
