@@ -150,6 +150,7 @@ class PatientDesk:
         if not 0 < span_ms <= limits.CLAIM_CODE_MS_MAX:
             raise InvalidInput(f"a claim code can work for at most {limits.CLAIM_CODE_MS_MAX // DAY_MS} days")
         await self._prepare(pid, "claim codes need")
+        await self._follow_own_separation(pid, await trio.to_thread.run_sync(self.tables.get, REPORTS, pid))
         if await self._is_deceased(pid) or any(mark.is_deceased for mark in await self._death_notes([pid])):
             raise InvalidInput("this patient has been reported dead, so no claim code is issued")
         group = [pid, *await self._merged_on_chain(pid)]
@@ -212,8 +213,7 @@ class PatientDesk:
     async def unconfirmed_deaths(self) -> list[DeceasedMark]:
         """Return the reported deaths, and the corrections, that the chain does not have yet."""
         for pid, data in await trio.to_thread.run_sync(lambda: [*self.tables.all(REPORTS)]):
-            if (about := decode(DeathReport, data, ROW_BYTES_MAX).about) != pid:
-                await self._follow_own_separation(pid, about)
+            await self._follow_own_separation(pid, data)
         rows = await trio.to_thread.run_sync(lambda: [*self.tables.all(DEATHS)])
         marks = (decode(DeceasedMark, data, ROW_BYTES_MAX) for _, data in rows)
         return [one for one in marks if one.is_deceased != await self._is_deceased(one.pid)]
@@ -227,9 +227,10 @@ class PatientDesk:
         await self.registry.change(lambda patients: patients.deaths.note_alive(group, b"the desk"))
         return is_on_chain
 
-    async def _follow_own_separation(self, pid: bytes, dead: bytes) -> None:
+    async def _follow_own_separation(self, pid: bytes, report: bytes | None) -> None:
         """Withdraw a death that came through a merge, if either patient has undone that merge with her own key."""
-        if dead not in (group := await self._identities(pid)):
+        dead = pid if report is None else decode(DeathReport, report, ROW_BYTES_MAX).about
+        if dead != pid and dead not in (group := await self._identities(pid)):
             await self.registry.change(lambda patients: patients.deaths.follow_separation(group))
 
     async def _identities(self, pid: bytes) -> list[bytes]:

@@ -310,6 +310,18 @@ async def test_a_strangers_death_is_not_hers_after_her_own_separation(hospital: 
     assert await listed() == {stranger: True}
 
 
+async def test_a_stranger_gets_a_claim_code_once_the_reported_patient_has_separated(hospital: Hospital) -> None:
+    ann = hospital.place.patient("ann")
+    hospital.has("ben")
+    await hospital.directory("show", "Patient/ben")
+    await hospital.registry.decide(ann.did, hospital.pid("ben"), is_merged=True)
+    await hospital.registry.sender.send_all()
+    await hospital.registry.change(lambda patients: patients.deaths.note(ann.did, b"form", "2027-01"))
+    assert "reported dead" in str((await hospital.directory("claim-code", "Patient/ben", expect=2)).exception)
+    hospital.place.submit(ann, PatientSeparate(ann.did, hospital.pid("ben")))
+    assert len(json.loads((await hospital.directory("claim-code", "Patient/ben")).stdout)) == 1
+
+
 @pytest.mark.parametrize("is_separated", [False, True])
 async def test_a_message_that_she_lives_withdraws_only_a_duplicates_death(hospital: Hospital, is_separated) -> None:
     place, registry = hospital.place, hospital.registry
