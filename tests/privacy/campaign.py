@@ -28,7 +28,7 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "long-chart": 6,
     "night-shift": 4,
     "protection": 6,
-    "vault-feed": 3,
+    "vault-feed": 4,
     "vault-ways": 4,
     "backlog": 4,
     "review": 8,

@@ -182,7 +182,7 @@ class UpstreamServer:
     def _matches(self, resource: Resource, name: str, value: str) -> bool:
         """Evaluate one search parameter. Raises KeyError for one that this server does not have."""
         kind = resource["resourceType"]
-        if name in ("patient", "subject", "member", "actor"):
+        if name.removesuffix(":Patient") in ("patient", "subject", "member", "actor"):
             named = (one.get("reference", "") for one in _at(resource, PATIENT_ELEMENTS[kind]))
             wanted = f"/Patient/{value.removeprefix('Patient/')}"
             return self.outage == "wrong patient" or any(f"/{one}".endswith(wanted) for one in named)

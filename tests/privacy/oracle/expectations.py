@@ -119,6 +119,7 @@ class Oracle(Access):
                 found |= {one: OPTIONAL for one in found if caller.patient and not one.chart and not is_directory}
                 if any(name == "_id" for name, _ in query.filters):  # This also finds another source's directory.
                     found |= {x: OPTIONAL for x in self.state.current.values() if x.chart is None and x.site != OURS}
+                found = self._of_listed(caller, query, found)
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
             case queries.Search(type=kind, patient=patient):
                 found = self._in_charts(caller, patient, by_target=any(name == "target" for name, _ in query.filters))
@@ -244,6 +245,16 @@ class Oracle(Access):
         """Return whether a search also finds the records under a merged id at this hospital."""
         settings = self.state.settings
         return DUE if site == OURS else OPTIONAL if settings.in_vault(site) or settings.other_is_old else OR_WARNING
+
+    def _of_listed(self, caller: Caller, query: queries.Search, found: Needs) -> Needs:
+        """Keep the records of the patients whom a list names. One person has one chart, so her duplicates count."""
+        for value in (value for name, value in query.filters if name in queries.PATIENT_FILTERS):
+            named = [one.removeprefix("Patient/") for one in value.split(",")]
+            charts = {chart: need for one in named for chart, need in self.charts_searched(caller, one).items()}
+            charts |= dict.fromkeys(named, DUE)
+            needs = {one: [charts[x] for x in _named_patients(one) if x in charts] for one in found}
+            found = {one: min(need, max(needs[one])) for one, need in found.items() if needs[one]}
+        return found
 
     def _in_charts(self, caller: Caller, patient: str, *, by_target: bool = False) -> Needs:
         charts = self.charts_searched(caller, patient)
@@ -374,9 +385,7 @@ def _values(record: Record, name: str, value: str) -> Iterable[str | None]:
     match name:
         case "_id":
             return [value] * (record.id in value.split(","))
-        case "patient":
-            return [value] * (record.chart in value.split(","))
-        case "family" | "patient.family":
+        case _ if name in (*queries.PATIENT_FILTERS, "family", "patient.family"):
             return [value]
         case "date":
             return [value] * ((record.last_day or record.day or "") >= value.removeprefix("ge"))

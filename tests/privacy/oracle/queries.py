@@ -27,6 +27,8 @@ INCLUDES = {
     ("Provenance", "target"): "target",
 }
 """The search parameter of each reference that `_include` and `_revinclude` are asked to follow."""
+PATIENT_FILTERS = ("patient", "subject", "patient:Patient", "subject:Patient", "actor")
+"""The ways in which a list can name its patients, each as `ID` or `Patient/ID`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +50,7 @@ class Search:
     type: str
     patient: str | None
     filters: Parameters = ()
-    """Of `_id`, `identifier`, `encounter`, `target`, `code`, `category`, `date` (`geYEAR`), `patient` and names."""
+    """Of `_id`, `identifier`, `encounter`, `target`, `code`, `category`, `date` (`geYEAR`), patients and names."""
     include: str | None = None
     """The element whose targets are included, or `*`."""
     revinclude: tuple[str, str] | None = None

@@ -1,17 +1,20 @@
 """Every kind of list, of so many patients that their lookups are sent together, and while only some can be decided."""
 
+from collections.abc import Iterator
 from dataclasses import replace
+from itertools import product
 from random import Random
 
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Consent, Merge
-from tests.privacy.oracle.queries import Join, NextPage, Search
+from tests.privacy.oracle.queries import PATIENT_FILTERS, Join, NextPage, Search
 from tests.privacy.oracle.readers import RoleLimits, Scope, patient_herself
 from tests.privacy.oracle.records import Link
 
-_REFUSING, _OPEN = [f"bed-{one}" for one in "abcd"], ["ann", "bob", "eva", "fay", "gus", "ida", "jan"]
+_REFUSING, _OPEN = [f"bed-{one}" for one in "abcd"], ["ann", "bob", "eva", "fay", "gus", "ida", "jan", "kim"]
 _COUNT, _NAMED = (("_summary", "count"),), Search("Patient", None, (("family", "Example"),))
+_OF_A_PAIR = ((("ida", "bob"), None), (("kim", "bob"), None))
 _RESULTS, _STAYS = Search("Observation", None), Search("Encounter", None)
 
 
@@ -27,13 +30,16 @@ def generate(random: Random, seed: int) -> Stage:
     stage.open_all("bob")
     stage.grant("twin", "block", DOCTOR.subject, ())
     how = random.choice(["links", "duplicate's link", "survivor's link"])
-    stage.do(steps.Join(Merge(next(stage.numbers), "jan", "twin", how)), A_SECOND)
+    stage.do(*(steps.Join(Merge(next(stage.numbers), *pair, how)) for pair in (("jan", "twin"), ("ida", "kim"))))
+    stage.do(A_SECOND)
+    stage.ask(DOCTOR, Search("Encounter", "ida"))  # A list follows a link only once that is recorded.
     lists = _lists(stage)
     stage.ask(DOCTOR, *(Search(kind, "ann") for kind in ("Patient", "Appointment", "Encounter", "Observation")))
     stage.do(steps.Fail("custodian"), A_SECOND)
     stage.ask(DOCTOR, Search("Observation", "ann"), *lists)
     stage.do(steps.Fail(None))
     stage.ask(DOCTOR, *random.sample(lists, len(lists)))
+    stage.ask(DOCTOR, *_named_lists(random))
     _other_readers(stage)
     _changes_between_pages(stage)
     for outage in ("incomplete", "lookups", "quorum"):
@@ -50,7 +56,7 @@ def _fill(stage: Stage, names: list[str]) -> None:
         stage.add("DiagnosticReport", chart, "ETH", Link("result", result.name))
     for result in stage.all("Observation", "ann"):
         stage.add("Provenance", "ann", None, Link("target", result.name))
-    for members, label in ((("ann", "bob"), None), (("bob", "ann"), "PSY"), (("ann", "twin"), None)):
+    for members, label in ((("ann", "bob"), None), (("bob", "ann"), "PSY"), (("ann", "twin"), None), *_OF_A_PAIR):
         stage.add("Appointment", "ann", label, chart=None, day=None, members=members)
     for label in (None, "PSY"):
         stage.add("Device", "ann", label, chart=None, day=None)
@@ -76,6 +82,15 @@ def _lists(stage: Stage) -> list[Search]:
         *(Search(kind, None) for kind in ("Device", "List")),
         Search("Patient", None, on_list=stage.all("List", None)[0]),
     ]
+
+
+def _named_lists(random: Random) -> Iterator[Search]:
+    """Name one half of a merged pair in each way, beside open and closed charts."""
+    for name, prefix in product(PATIENT_FILTERS, ("", "Patient/")):
+        if prefix or name != "actor":
+            patients = random.sample([random.choice(["ida", "kim"]), "eva", "jan", "bed-a"], 4)
+            kind = "Appointment" if name == "actor" else random.choice(["Encounter", "Observation"])
+            yield Search(kind, None, ((name, ",".join(prefix + one for one in patients)),))
 
 
 def _other_readers(stage: Stage) -> None:

@@ -17,6 +17,7 @@ from tests.privacy.generators.scenes.messages import (
     patch,
     put,
     repeats,
+    unread,
 )
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle import steps
@@ -33,9 +34,10 @@ def generate(random: Random, seed: int) -> Stage:
     stage.grant("bob", *random.choice([("objection",), ("block", OURS, ())]))
     stage.do(A_SECOND)
     table = {chart: [*one.all()] for chart, one in messages.items()}
-    for writer, chart in ((DOCTOR, "ann"), (NURSE, ("ann", "bob")[seed % 2]), (PROGRAM, ("bob", "ann")[seed % 2])):
-        is_source = writer is PROGRAM and stage.start.settings.has_source
-        sent = [*table[chart], *[messages[chart].misfiled()] * is_source]
+    has_source = stage.start.settings.has_source
+    turns = [(DOCTOR, "ann"), (NURSE, ("ann", "bob")[seed % 2]), (PROGRAM, ("bob", "ann")[seed % 2])]
+    for writer, chart in (*turns, *[(PROGRAM, "ann")] * (not has_source)):
+        sent = [*table[chart], *[messages[chart].misfiled()] * (writer is PROGRAM and has_source)]
         stage.ask(writer, *(_enveloped(stage, one) for one in sent), Search("Observation", chart))
     sound = [one for one in table["ann"] if not one.flaw]
     for writer in limited_writers():
@@ -153,8 +155,9 @@ class _Messages:
         yield put(labelled, {"meta": {"versionId": "7"}}, keeps=label, headers=FIRST)
         yield replace(put(labelled, keeps=label), target=f"Observation?{numbered(labelled)}")
         yield put(labelled, {"meta": {"versionId": "1"}}, source_keeps=label)
-        yield put(self._coded, sent=replace(self._coded, label=None), keeps=('"HIV"',))
-        yield put(self._heir, sent=replace(self._heir, links=()), keeps=label)
+        uncoded = put(self._coded, sent=replace(self._coded, label=None), keeps=('"HIV"',))
+        for update in (uncoded, put(self._heir, sent=replace(self._heir, links=()), keeps=label)):
+            yield from (update, *unread(update))
         yield put(plain, sent=replace(plain, links=()), source_keeps=(self._stay.name,))
         yield put(plain, sent=replace(plain, links=(*plain.links, Link("focus", labelled.name))))
         yield put(self._stay, {"text": None}, replace(self._stay, links=()), keeps=(self._reason.name,))

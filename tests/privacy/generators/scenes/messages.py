@@ -37,6 +37,14 @@ def put(old: Record, edits: dict | None = None, sent: Record | None = None, **mo
     return Message("PUT", old.name, new, "u", json.dumps(_NO_META | (edits or {})), touched, **more)
 
 
+def unread(update: Message) -> Iterator[Message]:
+    """Yield an update in each further form that a writer can send without having read the record."""
+    by_number, any_version = f"{update.record.type}?{numbered(update.record)}", (("if-match", "*"),)
+    yield replace(update, target=by_number, headers=())
+    yield replace(update, target=by_number, headers=any_version)
+    yield replace(update, headers=any_version)
+
+
 def patch(old: Record, *operations: dict, **more: object) -> Message:
     edits = json.dumps([*operations, {"op": "add", "path": "/language", "value": "de"}])
     return Message("PATCH", old.name, old, "u", edits, (old.name,), **more)

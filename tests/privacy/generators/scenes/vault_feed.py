@@ -16,6 +16,7 @@ from tests.privacy.generators.scenes.messages import (
     patch,
     put,
     repeats,
+    unread,
 )
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle import steps
@@ -25,7 +26,7 @@ from tests.privacy.oracle.records import NUMBERS, OURS, Link, Record
 
 
 def generate(random: Random, seed: int) -> Stage:
-    settings = settings_for(random, mode="vault", has_source=True, is_newest_protocol=seed % 3 != 2)
+    settings = settings_for(random, mode="vault", has_source=seed != 3, is_newest_protocol=seed % 3 != 2)
     stage = Stage(random, settings, ["ann", "bob", "eva", "twin"])
     merged = stage.add("Observation", "twin", "PSY")
     ann, bob = _Messages(stage, "ann"), _Messages(stage, "bob")
@@ -103,6 +104,8 @@ class _Messages:
         yield put(labelled, {"meta": {"versionId": "1"}}, source_keeps=label)
         yield _put(self._coded, sent=replace(self._coded, label=None), source_keeps=('"HIV"',))
         yield _put(self._heir, sent=replace(self._heir, links=()), source_keeps=label)
+        for old, kept in ((self._coded, ('"HIV"',)), (self._heir, label)):
+            yield next(unread(put(old, sent=replace(old, label=None, links=()), keeps=kept)))
         yield _patch(labelled, {"op": "remove", "path": "/meta/security"}, source_keeps=label)
         yield _patch(labelled, {"op": "test", "path": "/status", "value": "final"}, reads=True, keeps=label)
 
