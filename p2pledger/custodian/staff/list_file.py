@@ -8,6 +8,7 @@ The file decides about everybody who has a row in it, and SCIM about everybody e
 deactivated has no access, whatever the file says.
 """
 
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,7 +21,7 @@ import structlog
 import trio
 
 from p2pledger.custodian.access_log.spool import is_written_soon
-from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.database import Rows, Tables
 from p2pledger.custodian.staff.account_rows import REVISION
 from p2pledger.custodian.staff.accounts import StaffAccounts
 from p2pledger.custodian.staff.list_rows import folded_subject
@@ -41,6 +42,8 @@ PUSH_POLL_S = 2.0
 TABLE = "last usable staff list"
 _TEXT, _RULES, _UNUSABLE_SINCE = b"text", b"rules", b"unusable since"
 """The rows: the list in UTF-8, staff.toml, and a time in decimal milliseconds that is empty while both are usable."""
+_READ_AT = b"read at"
+"""The row that says when the saved list was read, in decimal nanoseconds."""
 _LIST_FILE = "staff.csv"
 """The name of the list among the shared files, whatever `vault.staff` calls it on one machine."""
 _PROBLEMS_SHOWN = 5
@@ -94,14 +97,33 @@ def _text(data: bytes, source: str) -> str:
     return text_of(data, source, LIST_BYTES_MAX, DESPITE_DAMAGE)
 
 
+@dataclass(frozen=True, slots=True)
+class _UnsavedList:
+    """A usable list that waits for the database, while other processes may save theirs or find the file unusable."""
+
+    text: bytes
+    rules: bytes
+    read_ns: int
+    seen: Mapping[bytes, bytes]
+    """The two times that the database had when the list was read."""
+
+    def save(self, rows: Rows) -> None:
+        """Store the list unless a newer one was stored meanwhile, and leave the start of a later failure alone."""
+        times = rows.get_many(TABLE, (_READ_AT, _UNUSABLE_SINCE))
+        changed = {name: value for name, value in times.items() if value != self.seen.get(name)}
+        if int(changed.get(_READ_AT, 0)) <= self.read_ns:
+            read_at, since = str(self.read_ns).encode(), changed.get(_UNUSABLE_SINCE, b"")
+            rows.put(TABLE, {_TEXT: self.text, _RULES: self.rules, _READ_AT: read_at, _UNUSABLE_SINCE: since})
+
+
 class StaffListReader:
     """Reads one organisation's staff list. Its plain methods block, so call them in a thread, and raise StoreError."""
 
     def __init__(self) -> None:
         self._last: StaffFiles | None = None
         """The files as they were last read, if they were usable."""
-        self._unsaved: dict[bytes, bytes] | None = None
-        """The rows of the last usable list, until the database has accepted them."""
+        self._unsaved: _UnsavedList | None = None
+        """The last usable list, until the database has accepted it."""
         self._reported: str | None = None
         self._pushed, self._lock = PushedStore(), RLock()
         self._awaited = b""
@@ -128,7 +150,8 @@ class StaffListReader:
                 raise InvalidInput(listed.unusable)
             if files != self._last and not tables.is_on_copy:
                 text = b"" if files.data is None else _text(files.data, str(path)).encode()
-                self._unsaved = {_TEXT: text, _RULES: files.rules, _UNUSABLE_SINCE: b""}
+                seen = tables.get_many(TABLE, (_READ_AT, _UNUSABLE_SINCE))
+                self._unsaved = _UnsavedList(text, files.rules, time.time_ns(), seen)
                 self._last, self._reported = files, None
                 self.try_saving(tables)
                 _report(listed)
@@ -205,7 +228,8 @@ class StaffListReader:
     def _save(self, tables: Tables) -> None:
         with tables.transaction() as rows:
             unsaved = self._unsaved  # Read it only now, so that a write which has waited stores no older list.
-            rows.put(TABLE, unsaved or {})
+            if unsaved is not None:
+                unsaved.save(rows)
         if self._unsaved is unsaved:
             self._unsaved = None
 

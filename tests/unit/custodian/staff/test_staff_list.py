@@ -5,6 +5,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -16,6 +17,7 @@ from p2pledger.custodian.staff.list_report import report_on
 from p2pledger.custodian.staff.list_rules import read_rules
 from p2pledger.custodian.staff.staff_list import ListedPerson, read_staff
 from p2pledger.primitives.errors import InvalidInput, Unavailable
+from p2pledger.service.database.errors import DatabaseError
 from p2pledger.wallet.keyring import Custodian
 
 DAY_MS = 24 * 3_600_000
@@ -290,6 +292,44 @@ def test_a_new_list_counts_while_it_cannot_be_saved_and_is_the_fallback_later(
         reader = StaffListReader()
     path.write_text("")
     assert [reader.employee(path, tables, name, NOW_MS) for name in ("anna", "bea")] == [NURSE, None]
+
+
+def read_while_unwritable(path: Path, tables: Tables, *names: str) -> StaffListReader:
+    """Return a process's reader that has read a new list of these nurses, and could not save it."""
+    path.write_text("subject,role,until\n" + "".join(f"{name},nurse,\n" for name in names))
+    reader = StaffListReader()
+    tables.check()
+    with patch.object(tables, "transaction", side_effect=DatabaseError("the disk is full")):
+        reader.current(path, tables)
+    return reader
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_list_that_is_saved_late_replaces_only_an_older_one(tmp_path: Path, tables: Tables, order: int) -> None:
+    path = tmp_path / "staff.csv"
+    readers = [read_while_unwritable(path, tables, "anna", "bea"), read_while_unwritable(path, tables, "anna")]
+    path.write_text("")
+    for reader in readers[::order]:
+        reader.try_saving(tables)
+    for reader in readers:
+        assert [reader.employee(path, tables, name, NOW_MS) for name in ("anna", "bea")] == [NURSE, None]
+
+
+def test_a_list_that_is_saved_late_does_not_prolong_the_three_days(tmp_path: Path, tables: Tables) -> None:
+    path = tmp_path / "staff.csv"
+    vault_service, staff_server = (read_while_unwritable(path, tables, "anna") for _ in range(2))
+    path.write_text("")
+    assert vault_service.employee(path, tables, "anna", NOW_MS) == NURSE
+    with pytest.raises(Unavailable):
+        staff_server.usable(path, tables, NOW_MS + FALLBACK_MS)
+
+
+def test_a_usable_list_ends_a_failed_export_although_it_is_saved_late(tmp_path: Path, tables: Tables) -> None:
+    path = tmp_path / "staff.csv"
+    tables.put(TABLE, {b"unusable since": b"1", b"read at": b"9" * 20})  # The clock was wrong then.
+    reader = read_while_unwritable(path, tables, "anna")
+    path.write_text("")
+    assert reader.employee(path, tables, "anna", NOW_MS) == NURSE
 
 
 def test_the_stored_copy_keeps_its_format(tmp_path: Path, tables: Tables) -> None:
