@@ -112,17 +112,14 @@ class ErasureDecider:
 
     def remaining_copies(self, letter: EraseLetter, kept: Collection[RecordRef] = ()) -> list[RecordRef]:
         """Return the copies and files of the erased records that would remain, in her chart or a merged one."""
-        leaving, versions, _ = self._affected(letter, kept)
-        return further_copies(self.vault, letter.pid, {*leaving, *versions}, self.merged_with(letter.pid))
+        return self._remaining(letter, kept)[0]
 
     def remainders(self, letter: EraseLetter, kept: Collection[RecordRef]) -> list[Remainder]:
         """Return what `remaining_copies` does, grouped into the requests that would erase it."""
-        leaving, versions, _ = self._affected(letter, kept)
-        going, merged = {*leaving, *versions}, self.merged_with(letter.pid)
-        if not (remaining := further_copies(self.vault, letter.pid, going, merged)):
+        remaining, manifests, erased = self._remaining(letter, kept)
+        if not remaining:
             return []
-        manifests = [manifest for pid in (letter.pid, *merged) for manifest in self.vault.chart(pid)]
-        needed = {*kept, *files_needed(self.vault, manifests, going | self._decided(letter.pid, manifests))}
+        needed = {*kept, *files_needed(self.vault, manifests, erased)}
         pids, groups = {x.batch_id: x.pid for x in manifests}, defaultdict[tuple[bytes, bool], list[RecordRef]](list)
         for ref in remaining:
             groups[pids[ref.batch_id], ref in needed].append(ref)
@@ -132,6 +129,19 @@ class ErasureDecider:
         """Return the number of records that a batch was stored with."""
         manifest = self.vault.manifest(batch)
         return len(manifest.entries) + len(manifest.erased)
+
+    def _remaining(
+        self, letter: EraseLetter, kept: Collection[RecordRef]
+    ) -> tuple[list[RecordRef], list[Manifest], set[RecordRef]]:
+        """Return the remaining copies, the charts that they are in, and what this and earlier decisions erase."""
+        leaving, versions, _ = self._affected(letter, kept)
+        erased, merged = {*leaving, *versions}, self.merged_with(letter.pid)
+        if not (copies := further_copies(self.vault, letter.pid, erased, merged)):
+            return [], [], erased
+        manifests = [manifest for pid in (letter.pid, *merged) for manifest in self.vault.chart(pid)]
+        for pid in {one.pid for one in manifests}:
+            erased |= self._decided(pid, manifests)
+        return [ref for ref in copies if ref not in erased], manifests, erased
 
     def _affected(self, letter: EraseLetter, kept: Collection[RecordRef]) -> _Affected:
         staying = set(kept)

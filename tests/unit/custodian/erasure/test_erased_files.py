@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from p2pledger.custodian.erasure.decision import ErasureDecider, Remainder
-from p2pledger.custodian.erasure.steps import EraseLetter
+from p2pledger.custodian.erasure.steps import EraseLetter, parts_of
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.attached_files import records_of_files
@@ -102,6 +102,15 @@ def test_files_that_are_kept_or_needed_are_reported_apart_from_the_others() -> N
         Remainder(asked.pid, True, refs(chart, "Binary/1", "Binary/2")),
         Remainder(asked.pid, False, refs(chart, "Binary/3")),
     ]
+
+
+def test_a_file_whose_erasure_is_already_decided_is_not_said_to_remain() -> None:
+    chart = Chart([letter("a", "Binary/1"), file("1")])
+    earlier = Mock()
+    earlier.decided.terms.parts = parts_of(refs(chart, "Binary/1"), lambda _: 0)
+    decider = ErasureDecider(chart.vault, Mock(), Mock(), lambda _: [earlier], lambda _: Whole(), lambda _: ())
+    asked = EraseLetter.of(chart.manifests[0].pid, refs(chart, A))
+    assert not decider.remaining_copies(asked) and not decider.remainders(asked, ())
 
 
 def test_a_consents_file_is_erased_with_it_unless_a_letter_has_it_too() -> None:
