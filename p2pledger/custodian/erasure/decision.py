@@ -123,7 +123,11 @@ class ErasureDecider:
         pids, groups = {x.batch_id: x.pid for x in manifests}, defaultdict[tuple[bytes, bool], list[RecordRef]](list)
         for ref in remaining:
             groups[pids[ref.batch_id], ref in needed].append(ref)
-        return [Remainder(pid, is_needed, refs) for (pid, is_needed), refs in groups.items()]
+        return [
+            Remainder(pid, is_needed, [*portion.refs])
+            for (pid, is_needed), refs in groups.items()
+            for portion in letters_of(pid, refs)
+        ]
 
     def batch_size(self, batch: bytes) -> int:
         """Return the number of records that a batch was stored with."""

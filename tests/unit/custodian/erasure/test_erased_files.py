@@ -10,6 +10,7 @@ import pytest
 from p2pledger.custodian.erasure.decision import ErasureDecider, Remainder
 from p2pledger.custodian.erasure.steps import EraseLetter, parts_of
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.attached_files import records_of_files
 from p2pledger.records.manifest import Manifest, ManifestEntry
@@ -111,6 +112,14 @@ def test_a_file_whose_erasure_is_already_decided_is_not_said_to_remain() -> None
     decider = ErasureDecider(chart.vault, Mock(), Mock(), lambda _: [earlier], lambda _: Whole(), lambda _: ())
     asked = EraseLetter.of(chart.manifests[0].pid, refs(chart, A))
     assert not decider.remaining_copies(asked) and not decider.remainders(asked, ())
+
+
+def test_copies_in_more_batches_than_a_decision_takes_get_several_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    chart = Chart(*([record("Flag/daily"), record(f"Flag/{day}")] for day in range(4)))
+    monkeypatch.setattr(limits, "ERASED_BATCHES_MAX", 2)
+    decider = ErasureDecider(chart.vault, Mock(), Mock(), lambda _: (), lambda _: Whole(), lambda _: ())
+    asked = EraseLetter.of(chart.manifests[0].pid, refs(chart, "Flag/daily")[:1])
+    assert [len(one.refs) for one in decider.remainders(asked, ())] == [2, 1]
 
 
 def test_a_consents_file_is_erased_with_it_unless_a_letter_has_it_too() -> None:
