@@ -123,7 +123,8 @@ def _mentioned_by(vault: Vault, manifest: Manifest, entry: ManifestEntry, target
 
 def _ids_in(data: bytes) -> Iterator[str]:
     """Yield the ids of the files that a record mentions. Links are parsed, because a stored id can be any text."""
-    yield from (one.decode() for one in _ADDRESS.findall(data))
+    for found in _ADDRESS.findall(data):
+        yield from (found.decode(), found.decode().rstrip("."))  # A full stop may end the sentence instead of the id.
     for value, _ in objects_in(json.loads(data)):
         addresses = (one for one in (value.get("url"), value.get("reference")) if isinstance(one, str))
         yield from (file_id(one) for one in addresses if "Binary/" in one or one.startswith("urn:uuid:"))

@@ -122,6 +122,13 @@ def test_copies_in_more_batches_than_a_decision_takes_get_several_requests(monke
     assert [len(one.refs) for one in decider.remainders(asked, ())] == [2, 1]
 
 
+def test_a_file_that_is_named_at_the_end_of_a_sentence_stays_and_is_reported() -> None:
+    note = record("Composition/note", text={"div": "<div>See Binary/1.</div>"})
+    chart = Chart([note, letter("a", "Binary/1"), file("1")])
+    assert not decide(chart, refs(chart, A))
+    assert remaining(chart, refs(chart, "Composition/note")) == refs(chart, "Binary/1")
+
+
 def test_a_consents_file_is_erased_with_it_unless_a_letter_has_it_too() -> None:
     form = record("Consent/form", sourceAttachment={"url": "Binary/1"})
     chart = Chart([form, file("1")])
