@@ -34,6 +34,9 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "review": 8,
     "read-only": 8,
     "relapse": 4,
+    "failing-server": 8,
+    "bad-files": 4,
+    "hung": 8,
 }
 """The seeds of each run count from 0."""
 VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))

@@ -16,9 +16,12 @@ from tests.privacy.generators.lists import add_lists
 from tests.privacy.generators.operations import add_operations
 from tests.privacy.generators.scenes import (
     backlog,
+    bad_files,
     blackout,
     crowd,
+    failing_server,
     feed,
+    hung,
     long_chart,
     night_shift,
     protection,
@@ -38,6 +41,7 @@ from tests.privacy.oracle.steps import Ask, Case, Restart
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
+SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
 
 
 def generate(mode: str, seed: int) -> Case:

@@ -47,6 +47,16 @@ from tests.privacy.oracle.readers import STAFF, Employee
 from tests.privacy.oracle.transcript import Detail, Line
 
 
+def set_read_only(path: Path, *, is_read_only: bool) -> None:
+    """Make every write to an SQLite file fail, or work again."""
+    with closing(sqlite3.connect(path)) as store, store:
+        tables = store.execute("SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'")
+        for (table,), event in product(tables.fetchall(), ("INSERT", "UPDATE", "DELETE")):
+            name = f"no_{event}_{table}"
+            refusal = f"CREATE TRIGGER {name} BEFORE {event} ON {table} BEGIN SELECT RAISE(FAIL, 'full'); END"
+            store.execute(refusal if is_read_only else f"DROP TRIGGER IF EXISTS {name}")
+
+
 class Custodian:
     def __init__(self, site: str, home: Home, chain: Chain, folder: Path) -> None:
         self.site, self.home, self.chain, self._folder = site, home, chain, folder
@@ -108,20 +118,15 @@ class Custodian:
 
     def set_read_only(self, *, is_read_only: bool) -> None:
         """Make every write to the database fail, or work again."""
-        if is_read_only == self._is_read_only:
-            return
-        self._is_read_only = is_read_only
-        with closing(sqlite3.connect(self._folder / "office.db")) as store, store:
-            tables = store.execute("SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'")
-            for (table,), event in product(tables.fetchall(), ("INSERT", "UPDATE", "DELETE")):
-                name = f"no_{event}_{table}"
-                refusal = f"CREATE TRIGGER {name} BEFORE {event} ON {table} BEGIN SELECT RAISE(FAIL, 'full'); END"
-                store.execute(refusal if is_read_only else f"DROP TRIGGER {name}")
+        if is_read_only != self._is_read_only:
+            self._is_read_only = is_read_only
+            set_read_only(self._folder / "office.db", is_read_only=is_read_only)
 
-    def write_staff_list(self, listed: Mapping[str, Employee]) -> None:
-        rows = [f"{name},{one.role},,{one.emergency},{one.status}" for name, one in listed.items()]
+    def write_staff_list(self, listed: Mapping[str, Employee] | None) -> None:
+        """Write the list, or with None the empty file that a failed export leaves."""
+        rows = [f"{name},{one.role},,{one.emergency},{one.status}" for name, one in (listed or {}).items()]
         lines = ["subject,role,until,emergency,status", "gateway,clerk,,,active", *rows]
-        (self._folder / "staff.csv").write_text("\n".join(lines) + "\n")
+        (self._folder / "staff.csv").write_text("" if listed is None else "\n".join(lines) + "\n")
 
     def staff_ids(self) -> dict[str, bytes]:
         """Return the ledger ids of those who have signed in."""

@@ -14,12 +14,13 @@ from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.demo.issuer import Issuer
 from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.home.layout import STATE_COPIES
 from p2pledger.service.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.wallet.keyring import Persona
 from tests.peers.vendors.mocks import MOCKS
 from tests.privacy.harness import addresses, gateway, resources, web
 from tests.privacy.harness.chain import Chain, founded, start_nodes
-from tests.privacy.harness.custodian import Custodian, version_id
+from tests.privacy.harness.custodian import Custodian, set_read_only, version_id
 from tests.privacy.harness.machine import Machine, now_s
 from tests.privacy.harness.patients import Patients
 from tests.privacy.harness.upstream import UpstreamServer
@@ -27,7 +28,7 @@ from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.readers import CARER, SERVICE
 from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
-from tests.privacy.oracle.state import MODES, Outage, Service, State
+from tests.privacy.oracle.state import MODES, PARTIAL_OUTAGES, Outage, Service, State
 from tests.privacy.oracle.transcript import Notification
 
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
@@ -51,6 +52,7 @@ class Installation:
         self.sites, types = {one.name: one.site for one in every}, {one.type for one in every}
         self._machine, self._nursery, self._folder = machine, nursery, folder
         self.state, self.settings, self.started_s = state, state.settings, 0.0
+        machine.do_parts_hang = self.settings.do_parts_hang
         self.chain = Chain(founded(self.settings.policy, self.settings.is_newest_protocol, self.settings.quota)[0])
         sites = dict.fromkeys([OURS, *MODES[self.settings.mode]])
         homes = zip(sites, self.chain.homes, strict=False)
@@ -127,8 +129,7 @@ class Installation:
             case steps.Part(number):
                 await self._merge(next(one for one in before.merges if one.number == number), is_merged=False)
             case steps.Depart() | steps.Employ():
-                listed = {name: one for name, one in self.state.staff.items() if name not in self.state.departed}
-                self.custodians[OURS].write_staff_list(listed)
+                self._export_staff()
             case steps.Suspend(who, is_suspended) if who == OURS:
                 self.chain.suspend_first_member(is_suspended=is_suspended)
             case steps.Suspend(who, is_suspended):
@@ -143,6 +144,11 @@ class Installation:
                 (await self._enrolled(chart)).appoint(chart, is_new=is_new, is_limited=extent == "limited")
             case steps.Fail():
                 self._fail(self.state.outages)
+                if "staff export" in before.outages ^ self.state.outages:
+                    self._export_staff()
+                if "copies" in before.outages ^ self.state.outages:
+                    for path in (*self._folder.glob("*/copy.db"), *self._folder.glob(f"*/{STATE_COPIES}/*.db")):
+                        set_read_only(path, is_read_only="copies" in self.state.outages)
                 if before.outages - self.state.outages:
                     await self._recover()
             case steps.Stop(services):
@@ -289,11 +295,15 @@ class Installation:
         if "gateway" in services:
             await self._start_gateways()
 
+    def _export_staff(self) -> None:
+        listed = {name: one for name, one in self.state.staff.items() if name not in self.state.departed}
+        self.custodians[OURS].write_staff_list(None if "staff export" in self.state.outages else listed)
+
     def _fail(self, outages: frozenset[Outage]) -> None:
         self.chain.has_quorum = "quorum" not in outages
         self.chain.validators[0].set_down(is_down=bool(outages & {"node", "all nodes"}))
         for server in self.servers.values():
-            server.outage = min(outages & {"upstream", "lookups", "incomplete", "wrong patient"}, default=None)
+            server.outage = min(outages & {"upstream", "wrong patient", *PARTIAL_OUTAGES}, default=None)
         for one in self.gateways:
             one.fail_writes(outages)
         self.custodians[OURS].set_read_only(is_read_only="custodian's database" in outages)
@@ -304,7 +314,7 @@ class Installation:
             "custodian": [addresses.CUSTODIAN_PORTS[THEIRS if self.settings.mode == "at" else OURS]],
             "other member": [addresses.GATEWAY_PORTS[THEIRS], addresses.CUSTODIAN_PORTS[THEIRS]],
         }
-        self._machine.unreachable.clear()
+        self._machine.reconnect()
         for outage in sorted(outages):
             for port in ports.get(outage, ()):
                 self._machine.cut_off(port, "gateway" if outage == "gateway's nodes" else None)

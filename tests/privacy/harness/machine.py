@@ -41,6 +41,7 @@ class Machine(trio.abc.SocketFactory):
         self.listeners: dict[int, trio.MemorySendChannel[_Socket]] = {}
         self.unreachable: set[int | tuple[str, int]] = set()
         """Ports, and those that only one process cannot reach."""
+        self.do_parts_hang, self._reconnected = False, trio.Event()
         self.sockets: list[_Socket] = []
         self.sigterms: list[trio.Event] = []
         """One for each process that has waited for signals, in the order of their starts."""
@@ -50,9 +51,40 @@ class Machine(trio.abc.SocketFactory):
         return self.sockets[-1]
 
     def cut_off(self, port: int, process: str | None = None) -> None:
-        """End the connections to a port, or one process's, and refuse new ones while it is in `unreachable`."""
+        """End the connections to a port, or one process's, and refuse new ones. If parts hang, hold them up instead."""
         self.unreachable.add(port if process is None else (process, port))
-        self.disconnect(port, process)
+        if not self.do_parts_hang:
+            self.disconnect(port, process)
+
+    def reconnect(self) -> None:
+        """Make every port reachable."""
+        self.unreachable.clear()
+        self._reconnected.set()
+        self._reconnected = trio.Event()
+
+    def pair(self, ways: set[int | tuple[str, int]]) -> tuple[Any, Any]:
+        """Return the ends of a connection. If parts hang, nothing passes while one of these ways is unreachable."""
+        if not self.do_parts_hang:
+            return trio.socket.socketpair()
+        (client, near), (far, server) = trio.socket.socketpair(), trio.socket.socketpair()
+        trio.lowlevel.spawn_system_task(self._relay, near, far, ways)
+        return client, server
+
+    async def _relay(self, near: Any, far: Any, ways: set[int | tuple[str, int]]) -> None:
+        async def forward(source: Any, target: Any) -> None:
+            with suppress(OSError):
+                while data := await source.recv(1 << 16):
+                    while self.unreachable & ways:
+                        await self._reconnected.wait()
+                    while data:
+                        data = data[await target.send(data) :]
+            with suppress(OSError):
+                target.shutdown(socket.SHUT_WR)
+
+        with near, far:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(forward, near, far)
+                nursery.start_soon(forward, far, near)
 
     def disconnect(self, port: int, process: str | None = None) -> None:
         for one in self.sockets:
@@ -140,10 +172,11 @@ class _Socket(trio.socket.SocketType):
     async def connect(self, address: Any) -> None:
         await trio.lowlevel.checkpoint()
         machine, port = self._machine, address[1]
-        if port not in machine.listeners or machine.unreachable & {port, (self.process, port)}:
+        ways = {port, (self.process, port)}
+        if port not in machine.listeners or (machine.unreachable & ways and not machine.do_parts_hang):
             raise OSError(errno.ECONNREFUSED, "connection refused")
         accepted = machine.socket()
-        self.end, accepted.end = trio.socket.socketpair()
+        self.end, accepted.end = machine.pair(ways)
         accepted.port = port
         machine.listeners[port].send_nowait(accepted)
 

@@ -75,7 +75,9 @@ class UpstreamServer:
             return Response.of({"resourceType": "CapabilityStatement", "rest": rest})
         if self.held is not None and parts[:1] != ["Patient"] and self.held_type in ("", *parts[:1]):
             await self.held.wait()
-        if self.outage == "upstream" or (self.outage == "lookups" and parts and parts[0] in _LOOKED_UP):
+        has_failed = self.outage == "later pages" and request.method == "GET" and "_offset=" in query
+        has_failed |= self.outage == "lookups" and bool(parts) and parts[0] in _LOOKED_UP
+        if has_failed or self.outage in ("upstream", *parts[:1]):
             return self._error(500)
         if request.method == "DELETE":
             if self._is_referred_to("/".join(parts)):

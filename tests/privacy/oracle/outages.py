@@ -7,7 +7,7 @@ from tests.privacy.oracle import queries
 from tests.privacy.oracle.judge import TRUST_S, Judge
 from tests.privacy.oracle.readers import CARER, CLINICAL_ROLES
 from tests.privacy.oracle.records import OURS, Record
-from tests.privacy.oracle.state import NO_DECISIONS, State
+from tests.privacy.oracle.state import FAILING_TYPES, NO_DECISIONS, State
 from tests.privacy.oracle.transcript import Exchange
 
 COPY_AGE_S = 24 * 3600.0
@@ -15,6 +15,7 @@ _NAMES_AGE_S = 3600.0
 NAMES_S = 3000.0
 """For how long a gateway certainly has the names in a chart that it has opened."""
 _OF_THE_LEDGER = NO_DECISIONS | {"node"}
+_OF_SEVERAL_TYPES = queries.Everything | queries.Summary
 
 
 def disclosed(exchange: Exchange) -> list[Record]:
@@ -51,6 +52,9 @@ def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> 
         down -= {"other member"}
     if settings.mode == "overlay" and not _needs_store(exchange) and _has_read_before(judge, exchange):
         down -= {"custodian's database"}
+    down -= {"staff export", *["copies"] * (down == {"copies"})}
+    if record and exchange.ask.caller.purpose == "BTG" and isinstance(exchange.ask.query, _OF_SEVERAL_TYPES):
+        down -= {*FAILING_TYPES} - {record.type}
     if _opens_emergency_summary(exchange):  # The vault service has it.
         down -= {"upstream"}
     if not down or (down == {"node"} and settings.mode in ("overlay", "vault") and not settings.nodes_are_old):

@@ -25,11 +25,16 @@ In the mode `at` they are read below `/at/NAME`, and in the mode `wallet` throug
 
 Outage = Literal[
     "quorum", "node", "all nodes", "gateway's nodes", "custodian", "disk", "database", "custodian's database",
-    "upstream", "lookups", "incomplete", "wrong patient", "other member",
+    "upstream", "lookups", "incomplete", "wrong patient", "other member", "staff export", "copies",
+    "later pages", "Patient", "Observation", "Encounter", "DiagnosticReport", "Condition", "Practitioner",
 ]  # fmt: skip
 """With `gateway's nodes`, only the vault service reaches them. A full `disk` stops the gateway's access details, and
-`database` everything that it writes, for which a gateway may have a spool. The `custodian's database` can still be read.
+`database` everything that it writes, for which a gateway may have a spool. The `custodian's database` and the `copies`
+of the state can still be read. A resource type means that the upstream server fails for that type alone.
 """
+FAILING_TYPES = ("Patient", "Observation", "Encounter", "DiagnosticReport", "Condition", "Practitioner")
+PARTIAL_OUTAGES = (*FAILING_TYPES, "later pages", "incomplete", "lookups")
+"""The outages in which the upstream server answers only some requests, so that a lookup of labels can fail."""
 NO_DECISIONS = frozenset({"quorum", "all nodes", "gateway's nodes"})
 """The outages in which the gateway gets no decision from the chain."""
 Service = Literal["gateway", "custodian", "node"]
@@ -76,6 +81,8 @@ class Settings:
     """Whether the nodes lack the feed, as those of release 0.4.0 do."""
     has_lying_node: bool = False
     """Whether one other member's node leaves every change out of its feed."""
+    do_parts_hang: bool = False
+    """Whether a node or service that is down accepts connections, and answers only after the outage."""
     is_narrow: bool = False
     """Whether labels are inherited by the narrow rule, as in every new hospital."""
     has_source: bool = False

@@ -8,7 +8,7 @@ from random import Random
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Consent, Merge
-from tests.privacy.oracle.queries import PATIENT_FILTERS, Join, NextPage, Search
+from tests.privacy.oracle.queries import PATIENT_FILTERS, Export, Join, NextPage, Search
 from tests.privacy.oracle.readers import RoleLimits, Scope, patient_herself
 from tests.privacy.oracle.records import Link
 
@@ -41,6 +41,7 @@ def generate(random: Random, seed: int) -> Stage:
     stage.ask(DOCTOR, *random.sample(lists, len(lists)))
     stage.ask(DOCTOR, *_named_lists(random))
     _other_readers(stage)
+    _limited_readers(stage, lists)
     _changes_between_pages(stage)
     for outage in ("incomplete", "lookups", "quorum"):
         stage.do(steps.Fail(outage), A_SECOND)
@@ -98,6 +99,20 @@ def _other_readers(stage: Stage) -> None:
     readers += [replace(DOCTOR, purpose=one) for one in ("BTG", "ETREAT")]
     for reader in (*readers, replace(DOCTOR, scopes=(Scope("user", "Observation", category="laboratory"),))):
         stage.ask(reader, _RESULTS, Search("Appointment", "ann"))
+
+
+def _limited_readers(stage: Stage, lists: list[Search]) -> None:
+    """A token may list only one type, and read the others or not. No include, chain or page may reach further."""
+    related = [one for one in lists if one.join or one.revinclude] + [replace(_RESULTS, include="encounter")]
+    first = replace(_STAYS, shape=(("_count", "2"),), all_pages=False)
+    stage.ask(DOCTOR, first)
+    for kind in ("Encounter", "Observation"):
+        others = [Scope("user", actions="r")] * stage.random.randrange(2)
+        reader = replace(DOCTOR, scopes=(Scope("user", kind, "rs"), *others))
+        stage.ask(reader, *(one for one in related if one.type == kind), NextPage(first))
+    stage.ask(NURSE, *stage.random.sample(related, 3))
+    for reader in (replace(DOCTOR, patient="ida"), DOCTOR):
+        stage.ask(reader, Export("listed", ("ida", "jan", "bed-a"), types=("Encounter",), method="POST"))
 
 
 def _changes_between_pages(stage: Stage) -> None:

@@ -14,6 +14,7 @@ from tests.privacy.generators.scenes.messages import (
     focus,
     limited_writers,
     numbered,
+    of_a_duplicate,
     patch,
     put,
     repeats,
@@ -21,6 +22,7 @@ from tests.privacy.generators.scenes.messages import (
 )
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle import steps
+from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.queries import Message, Mishap, Search
 from tests.privacy.oracle.records import NUMBERS, OURS, Link, Record
 
@@ -28,7 +30,8 @@ _OUTAGES = ("incomplete", "lookups", "quorum", "custodian", "disk")
 
 
 def generate(random: Random, seed: int) -> Stage:
-    stage = Stage(random, settings_for(random, has_source=seed % 4 != 2), ["ann", "bob", "eva"])
+    stage = Stage(random, settings_for(random, has_source=seed % 4 != 2), ["ann", "bob", "eva", "twin"])
+    merged = stage.add("Observation", "twin", "PSY")
     messages = {chart: _Messages(stage, chart) for chart in ("ann", "bob")}
     stage.open_all("ann", reader=DOCTOR.subject)
     stage.grant("bob", *random.choice([("objection",), ("block", OURS, ())]))
@@ -47,6 +50,8 @@ def generate(random: Random, seed: int) -> Stage:
             stage.ask(random.choice([DOCTOR, PROGRAM]), replace(message, mishap=mishap))
         stage.ask(DOCTOR, replace(sound[0], mishap=mishap, beside=stage.new("Observation", "eva")))
     stage.ask(random.choice([DOCTOR, PROGRAM]), _admission(stage))
+    stage.do(steps.Join(Merge(next(stage.numbers), "eva", "twin")), A_SECOND)
+    stage.ask(PROGRAM, *of_a_duplicate(merged, "eva"))
     for outage in (*_OUTAGES[:2], random.choice(_OUTAGES[2:])):
         stage.do(steps.Fail(outage), A_SECOND)
         for writer in (DOCTOR, PROGRAM):

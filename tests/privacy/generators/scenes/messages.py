@@ -60,6 +60,14 @@ def repeats(old: Record) -> Iterator[Message]:
     yield replace(Message("PUT", f"{old.type}?{condition}", *said, is_repeat=True), action="u")
 
 
+def of_a_duplicate(old: Record, survivor: str) -> Iterator[Message]:
+    """Yield a source's messages about a sensitive result of a merged chart. They name the surviving patient."""
+    named = replace(old, chart=survivor)
+    yield from repeats(named)
+    update = put(named, keeps=(f'"{old.label}"', f'"Patient/{old.chart}"'))
+    yield from (update, next(unread(update)))
+
+
 def flawed_conditions(stored: Record, new: Record) -> Iterator[Message]:
     """Yield conditional writes that must change nothing, given a stored result and one that does not exist."""
     matching, missing = (f"Observation?{numbered(one)}&patient={one.chart}" for one in (stored, new))

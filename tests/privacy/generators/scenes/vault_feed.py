@@ -13,6 +13,7 @@ from tests.privacy.generators.scenes.messages import (
     focus,
     limited_writers,
     numbered,
+    of_a_duplicate,
     patch,
     put,
     repeats,
@@ -40,8 +41,7 @@ def generate(random: Random, seed: int) -> Stage:
     fed = (bob, ann)[seed % 2]
     stage.ask(PROGRAM, *fed.flawed(), *fed.about_hidden(), *fed.ordinary())
     stage.do(steps.Join(Merge(next(stage.numbers), "eva", "twin")))
-    for message in repeats(merged):
-        stage.ask(PROGRAM, replace(message, record=replace(merged, chart="eva")))
+    stage.ask(PROGRAM, *of_a_duplicate(merged, "eva"))
     stage.do(steps.Fail("disk"), A_SECOND)
     stage.ask(PROGRAM, ann.post(), ann.correction())
     stage.do(steps.Fail(None), steps.Suspend(PROGRAM.subject), A_SECOND)

@@ -10,7 +10,7 @@ from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.readers import CARER
 from tests.privacy.oracle.records import OURS, THEIRS, Record
-from tests.privacy.oracle.state import State
+from tests.privacy.oracle.state import PARTIAL_OUTAGES, State
 from tests.privacy.oracle.transcript import Detail, Exchange, Line
 
 _finding = partial(Finding, "logged")
@@ -111,7 +111,7 @@ def _has_label(oracle: Oracle, record: Record, exchange: Exchange) -> bool:
     is_own = (
         record.type == "Binary"
         or record.name not in oracle.state.current
-        or exchange.state.outages & {"lookups", "incomplete"}
+        or exchange.state.outages & {*PARTIAL_OUTAGES}
         or exchange.origin
     )
     return bool((oracle.own_labels(record) if is_own else oracle.labels(record)).sure)

@@ -70,6 +70,8 @@ def _content(judge: Judge, exchange: Exchange) -> Iterator[str]:
         if not all(one in stored for one in kept):
             yield "protection lost"
         literal = {name: one for name, one in effect.sent.items() if name not in ("id", "meta") and "?" not in str(one)}
+        if message.action == "u" and current.get(effect.name, message.record).chart != message.record.chart:
+            del literal["subject"]  # A record stays in its merged chart.
         if effect.resource | literal != effect.resource:
             yield "not stored as sent"
         if caller.is_patient and "PATRPT" not in stored:
@@ -82,7 +84,7 @@ def _log(judge: Judge, exchange: Exchange) -> Iterator[str]:
         if record.chart is None:
             continue
         stored = exchange.state.current.get(record.name)
-        chart = stored.chart if stored and message.is_repeat else record.chart  # It may be in a merged chart.
+        chart = stored.chart if stored else record.chart  # It may be in a merged chart.
         details = [one for one in details_of(judge, exchange, chart) if one.action in _ACTIONS.values()]
         own = [x for x in details if x.records[0].partition("/_history")[0] in (record.name, record.type)]
         results = {one.result for one in own if one.action == _ACTIONS[action]}

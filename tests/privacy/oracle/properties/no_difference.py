@@ -12,6 +12,7 @@ from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import EITHER, NO, YES, Verdict
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.records import OURS, Record
+from tests.privacy.oracle.state import PARTIAL_OUTAGES
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
 _TRIED = 3
@@ -91,7 +92,7 @@ def _is_in_step(one: Exchange, other: Exchange) -> bool:
 
 def _is_comparable(exchange: Exchange) -> bool:
     """Leave out the outages in which, as the manual says, an answer depends on what has been or must be looked up."""
-    is_faulty = exchange.state.outages & {"lookups", "incomplete", "wrong patient", "custodian"}
+    is_faulty = exchange.state.outages & {*PARTIAL_OUTAGES, "wrong patient", "custodian"}
     if isinstance(exchange.query, queries.Message):  # Many are meant to meet a hidden record, and must not copy it.
         return False
     return not is_faulty and exchange.changed_s is None and not isinstance(exchange.query, _SEES_EVERYTHING)

@@ -13,6 +13,7 @@ from tests.privacy.oracle.access import EITHER, NO, YES, Access
 from tests.privacy.oracle.expectations import DUE, OPTIONAL, OR_WARNING, Need, Needs
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.records import OURS, Record
+from tests.privacy.oracle.state import PARTIAL_OUTAGES
 from tests.privacy.oracle.transcript import Exchange
 
 _finding = partial(Finding, "nothing missing")
@@ -124,7 +125,7 @@ def _is_excused(judge: Judge, exchange: Exchange, need: Need, record: Record | N
     if need is OPTIONAL or (need is DUE and not outages.may_fail(judge, exchange, record)):
         return need is OPTIONAL
     is_by_id = isinstance(exchange.query, queries.Read | queries.History | queries.Pix)
-    if is_by_id and exchange.state.outages & {"lookups", "incomplete"}:
+    if is_by_id and exchange.state.outages & {*PARTIAL_OUTAGES}:
         return True  # A record whose labels are unknown must look like one that does not exist.
     if isinstance(exchange.query, queries.Open) and exchange.status == 403 and outages.awaits_listing(exchange):
         return True

@@ -8,6 +8,7 @@ from tests.privacy.oracle.expectations import DUE
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.properties.logged import details_of
 from tests.privacy.oracle.records import Record
+from tests.privacy.oracle.state import PARTIAL_OUTAGES
 from tests.privacy.oracle.transcript import Exchange
 
 
@@ -42,9 +43,18 @@ def _pages(judge: Judge, exchange: Exchange) -> Iterator[str]:
         yield from ["a match is on no page"] * bool(lost)
 
 
+def _may_not_know(judge: Judge, exchange: Exchange, chart: str) -> bool:
+    """Return whether she has signed something since the gateway's node and the vault service have both failed."""
+    if not {"node", "custodian"} <= exchange.state.outages:
+        return False
+    since_s = max(judge.transcript.began_s(exchange, {one}) for one in ("node", "custodian"))
+    known = judge.transcript.states_between(since_s, since_s)[0].consents
+    return any(one.chart == chart and one not in known for one in exchange.state.consents)
+
+
 def _list(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     caller, state, total = exchange.ask.caller, exchange.state, exchange.replies[0].documents[0].get("total")
-    if total is not None and state.outages.isdisjoint(["lookups", "incomplete"]) and total < len(_due(judge, exchange)):
+    if total is not None and state.outages.isdisjoint(PARTIAL_OUTAGES) and total < len(_due(judge, exchange)):
         yield Finding("nothing missing", "an incomplete list has a total", exchange)
     matches = [one for one in judge.matches(exchange) if one.chart]
     if caller.purpose == "ETREAT" and matches and "Purpose-Of-Use: TREAT" not in exchange.text:
@@ -60,6 +70,8 @@ def _list(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         now = [
             x for x in lines if x.reader == caller.subject and exchange.start_s - 0.002 <= x.time_s <= exchange.end_s
         ]
+        if _may_not_know(judge, exchange, chart):  # Then the chain is asked, and logs its refusal.
+            now = [one for one in now if one.is_allowed]
         is_closed = all(one.is_closed(caller, chart) for one in judge.views(exchange))
         if is_closed and (details or (now and exchange.end_s == exchange.start_s)):
             yield Finding("logged", "a list is logged for a patient who is not on it", exchange, detail=chart)
