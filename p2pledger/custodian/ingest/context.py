@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from p2pledger.client.fresh import has_operation, require_tip
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.patients import patient_consents
+from p2pledger.client.patients import patient_consents, patient_status
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_records, earlier_stays
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
@@ -31,7 +31,8 @@ async def ingest_context(
     Pass None as `capsules` if nobody but the custodian and the patient may ever read the records.
     """
     await require_tip(ledger)  # Records are marked for the exclusions in these consents, so none may be missing.
-    consents = {patient.pid: await excluding_consents(ledger, patient.pid) for patient in patients}
+    found = {patient.pid: await _own_and_merged_consents(ledger, patient.pid) for patient in patients}
+    consents = {pid: own for pid, (own, _) in found.items()}
     return IngestContext(
         custodian,
         capsules=capsules,
@@ -44,6 +45,7 @@ async def ingest_context(
         excluded={pid: excluded(held) for pid, held in consents.items()},
         excluded_months={pid: excluded_months(held) for pid, held in consents.items()},
         consents=consents,
+        merged_consents={pid: merged for pid, (_, merged) in found.items()},
     )
 
 
@@ -52,3 +54,12 @@ async def excluding_consents(ledger: LedgerClient, pid: bytes) -> list[Consent]:
     if await has_operation(ledger, Restrict):
         return with_exclusions(await patient_consents(ledger, pid))
     return await ledger.consents(pid)
+
+
+async def _own_and_merged_consents(ledger: LedgerClient, pid: bytes) -> tuple[list[Consent], list[Consent]]:
+    """Return a patient's `excluding_consents`, and those of the identities that she is merged with."""
+    if await has_operation(ledger, Restrict):
+        held = await patient_consents(ledger, pid)
+        return with_exclusions(held), [one for _, other in held.merged for one in with_exclusions(other)]
+    merges = (await patient_status(ledger, pid)).merged
+    return await ledger.consents(pid), [one for merge in merges for one in await ledger.consents(merge.pid)]

@@ -39,7 +39,7 @@ def restrictions_on(held: Stored, context: IngestContext, wholes: Wholes, kept: 
     (manifest, entry), pid = held, held[0].pid
     authors = (context.custodian.handle(pid, "author", one) for one in entry.authors if one not in (UNKNOWN, *kept))
     handles = {*authors, context.custodian.handle(pid, "class", entry.resource_class), entry.compartment}
-    return restricted(context.consents[pid], wholes.get(manifest.ref(entry.index), ()), handles)
+    return restricted(context.binding_consents(pid), wholes.get(manifest.ref(entry.index), ()), handles)
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ class Corrections:
     def protected(self, items: Sequence[ExtractedResource], origins: OriginResolver) -> Sequence[ExtractedResource]:
         """Return the records as they are to be stored, and tell `origins` of the changed ones."""
         consents = self.context.consents.get(self.pid, ())
-        is_restricted = restricts_by_origin(consents)
+        is_restricted = restricts_by_origin(self.context.binding_consents(self.pid))
         if not is_restricted and not self.comparison.has_sensitive_visits and not self.context.merged.get(self.pid):
             return items
         handles, changed = RelatedClasses.at_custodian(self.context.custodian, self.pid), dict[int, ExtractedResource]()

@@ -162,6 +162,8 @@ class IngestContext:
     """By pid, the periods that consents exclude (`exclusions.excluded_months`)."""
     consents: Mapping[bytes, Sequence[Consent]] = field(default_factory=dict)
     """By pid, the consents from which those two follow."""
+    merged_consents: Mapping[bytes, Sequence[Consent]] = field(default_factory=dict)
+    """By pid, the consents of the identities that she is merged with."""
     merged: Mapping[bytes, Sequence[bytes]] = field(default_factory=dict)
     """By pid, the other identities whose records count as part of the chart when labels are inherited."""
 
@@ -170,6 +172,10 @@ class IngestContext:
         """The month for undated records, as YYYYMM."""
         received = self.received or datetime.now(UTC)
         return received.year * 100 + received.month
+
+    def binding_consents(self, pid: bytes) -> list[Consent]:
+        """Return the consents whose restrictions hold for a chart: its own, and those of merged identities."""
+        return [*self.consents.get(pid, ()), *self.merged_consents.get(pid, ())]
 
     def as_stored(self, judged: LabellingResult) -> LabellingResult:
         """Return the result with its `labels` in the form that the chain's protocol version has."""

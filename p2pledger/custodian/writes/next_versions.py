@@ -82,7 +82,7 @@ class NextVersions:
         """Prepare the update of a writer who has read this version, which may be the reduced copy of a stay."""
         shown = self._held(read)
         original = shown[1].original
-        if shown[1].media_type != FHIR_JSON or not (original or restricts_by_origin(self.context.consents[self.pid])):
+        if shown[1].media_type != FHIR_JSON or not (original or self._is_restricted):
             return read, item.data
         earlier, data = self._finished(*self._with_hidden_parts(shown, item.data))
         if data is None and Lineage(self.labeller.vault.chart(self.pid)).later(earlier) is not None:
@@ -122,6 +122,10 @@ class NextVersions:
         lineage = Lineage(self.labeller.vault.chart(self.pid))
         copies = (one for one in lineage.copies([written]) if lineage.later(one) is None)
         return next((one for one in copies if self._held(one)[1].labels != entry.labels), written)
+
+    @property
+    def _is_restricted(self) -> bool:
+        return restricts_by_origin(self.context.binding_consents(self.pid))
 
     def _with_hidden_parts(self, shown: Stored, data: bytes) -> tuple[Stored, dict[str, Any], dict[str, Any]]:
         """Return the record that an edit of `shown` replaces, its content, and its whole new content."""
@@ -184,7 +188,7 @@ class NextVersions:
     def _finished(self, held: Stored, stored: dict[str, Any], new: dict[str, Any]) -> NextVersion:
         (manifest, entry), consents = held, self.context.consents[self.pid]
         earlier = manifest.ref(entry.index)
-        if restricts_by_origin(consents):
+        if self._is_restricted:
             wholes = self.wholes.under(
                 self.pid, consents, RelatedClasses.at_custodian(self.context.custodian, self.pid)
             )

@@ -20,12 +20,15 @@ from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
 from p2pledger.primitives.errors import Code
 from p2pledger.records.version_history import last_versions
+from p2pledger.records.wire.custodian_wire import TakeIn
 from p2pledger.wallet.keyring import Patient
 from tests.support.client.readers import CUSTODIAN, PATIENT_BOX
 from tests.support.consents import data, deny, permit
 from tests.support.health.world import DAY_MS, PID
+from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.disclosure.test_upstream_consents import grant, to
 from tests.unit.gateway.labels.test_belonging import OLD, TODAY, record, restrict, restrict_part, shown
+from tests.unit.gateway.labels.test_merged_labels import PIDS
 from tests.unit.gateway.place import Place, place_in
 from tests.unit.gateway.vaults import VaultPlace, vault_place
 from tests.unit.gateway.writes.test_feeds import program
@@ -106,6 +109,26 @@ async def test_in_a_vault(tmp_path: Path, excluded: str) -> None:
         await place.take(*_CHART)
         _restrict(place, excluded)
         await _check(partial(place.ask, who="feed", scope="system/*.cu"), partial(place.ask, "GET"), excluded)
+
+
+@pytest.mark.parametrize("way", ["update", "ingest"])
+async def test_a_hidden_period_also_holds_for_a_merged_chart_in_a_vault(tmp_path: Path, way: str) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        await place.take(record("Flag/first"))
+        results = [record(f"Observation/{x}", effectiveDateTime=f"{x}-03-04") for x in range(2019, 2023)]
+        results = [one | {"subject": to("Patient/twin")} for one in results]
+        await admit(place, tmp_path, "twin", results)
+        await place.hospital.dispatcher.patients.decide(*PIDS.values(), is_merged=True)
+        _restrict(place, "2019")
+        for one in (one | {"effectiveDateTime": "2024-05-06"} for one in results):
+            if way == "ingest":
+                await place.hospital.dispatcher.intake.take(TakeIn(json.dumps(one).encode(), (("twin", PIDS["twin"]),)))
+            else:
+                answer = await place.ask("PUT", f"Observation/{one['id']}", one, who="feed", scope="system/*.cu")
+                assert answer.status_code == 200
+        answer = await place.ask("GET", "Observation?patient=twin")
+        assert shown(answer) == {"2020", "2021", "2022"} and "2024-05-06" in answer.text
 
 
 _ON_A_WARD = [
