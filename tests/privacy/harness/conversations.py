@@ -245,7 +245,8 @@ class Conversation:
         if message.beside or message.entries > 1:
             entries = [_entry(*request, headers)] * message.entries
             entries += [_entry(*self._creating(queries.Create(message.beside)), {})] if message.beside else []
-            request, headers = ("POST", "/", _transaction(entries)), {}
+            entries = entries[::-1] if message.is_last else entries
+            request, headers = ("POST", "/", _transaction(entries) | json.loads(message.bundle)), {}
         headers |= {"prefer": f"return={message.prefer}"} if message.prefer else {}
         async with trial(self._installation, message) as effects, trio.open_nursery() as nursery:
             for _ in range(message.times):

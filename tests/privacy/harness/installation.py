@@ -122,10 +122,15 @@ class Installation:
             case steps.Revoke(number):
                 consent = next(one for one in before.consents if one.number == number)
                 await (await self._enrolled(consent.chart)).revoke(consent)
+            case steps.Store(records, sent) if sent:
+                await self.custodians[OURS].ingest(records[0].chart, [*map(self.resource, sent)])
+                self.note_places(records)
             case steps.Store() | steps.Relabel():
                 await self._store(self.state.records[len(before.records) :])
             case steps.Join(merge):
                 await self._merge(merge, is_merged=True)
+                if change.relabels:
+                    await self.custodians[OURS].service.merged_labels.relabel_waiting()
             case steps.Part(number):
                 await self._merge(next(one for one in before.merges if one.number == number), is_merged=False)
             case steps.Depart() | steps.Employ():

@@ -62,7 +62,7 @@ def play(case: steps.Case, without: Collection[str] = (), every: Sequence[Record
 
 
 def _without(step: steps.Step, names: Collection[str]) -> steps.Step:
-    if isinstance(step, steps.Store):
+    if isinstance(step, steps.Store) and names:
         return steps.Store(tuple(one for one in step.records if one.name not in names))
     if names and isinstance(step, steps.Ask) and isinstance(step.query, Message):
         return steps.Wait(0)  # It is neither compared nor kept.

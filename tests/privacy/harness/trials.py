@@ -25,6 +25,8 @@ async def trial(installation: Installation, message: Message) -> AsyncIterator[l
             text, name = custodian.vault.open_entry(manifest, entry).decode(), f"{entry.resource_type}/{entry.fhir_id}"
             if old := installation.state.current.get(name):
                 undone = await custodian.revise(old.chart, installation.resource(old), manifest.ref(entry.index))
+                # Version 0 is the one that was stored first, from which every later version of a visit is traced.
+                installation.places.setdefault((old.id, 0), installation.places[old.id, old.version])
                 installation.places[old.id, old.version] = undone
             elif new := next((one for one in sent if one.marker in text), None):
                 name = new.name if manifest.pid == custodian.pid(new.chart) else name

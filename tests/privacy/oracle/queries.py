@@ -236,6 +236,14 @@ class Message:
     """A record that is created in the same transaction."""
     mishap: Mishap | None = None
     """What the upstream server does instead of confirming the write."""
+    is_last: bool = False
+    """Whether the record `beside` it comes first."""
+    bundle: str = "{}"
+    """In JSON: the elements that replace those of its transaction."""
+    lacks: tuple[str, ...] = ()
+    """Texts that the stored version must not have, because they would hide more than was hidden."""
+    warns: bool = False
+    """Whether the answer must say that the record has a label which is not understood."""
 
 
 @dataclass(frozen=True, slots=True)

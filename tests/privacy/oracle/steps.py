@@ -33,6 +33,8 @@ class Store:
     """New records arrive on the upstream server or in the vault, without the gateway's knowledge."""
 
     records: tuple[Record, ...]
+    sent: tuple[Record, ...] = ()
+    """What a vault ingests instead of these next versions. Whatever protected the records must still hold."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,8 @@ class Relabel:
 @dataclass(frozen=True, slots=True)
 class Join:
     merge: Merge
+    relabels: bool = False
+    """Whether the vault service then relabels both charts, as its daemon does within seconds."""
 
 
 @dataclass(frozen=True, slots=True)
