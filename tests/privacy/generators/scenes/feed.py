@@ -6,6 +6,7 @@ from dataclasses import replace
 from random import Random
 from typing import get_args
 
+from tests.privacy.generators.scenes.filings import Filings
 from tests.privacy.generators.scenes.messages import (
     FIRST,
     by_patient_number,
@@ -16,13 +17,14 @@ from tests.privacy.generators.scenes.messages import (
     numbered,
     of_a_duplicate,
     patch,
+    post,
+    preferring,
     put,
     repeats,
     unread,
 )
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle import steps
-from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.queries import Message, Mishap, Search
 from tests.privacy.oracle.records import NUMBERS, OURS, Link, Record
 
@@ -30,10 +32,12 @@ _OUTAGES = ("incomplete", "lookups", "quorum", "custodian", "disk")
 
 
 def generate(random: Random, seed: int) -> Stage:
-    stage = Stage(random, settings_for(random, has_source=seed % 4 != 2), ["ann", "bob", "eva", "twin"])
+    stage = Stage(random, settings_for(random, has_source=seed % 4 != 2), ["ann", "bob", "eva", "fay", "twin"])
     merged = stage.add("Observation", "twin", "PSY")
     messages = {chart: _Messages(stage, chart) for chart in ("ann", "bob")}
-    stage.open_all("ann", reader=DOCTOR.subject)
+    own, across = Filings(stage, "fay", "fay"), Filings(stage, *(("eva", "twin"), ("twin", "eva"))[seed // 2 % 2])
+    for chart in ("ann", "fay"):
+        stage.open_all(chart, reader=DOCTOR.subject)
     stage.grant("bob", *random.choice([("objection",), ("block", OURS, ())]))
     stage.do(A_SECOND)
     table = {chart: [*one.all()] for chart, one in messages.items()}
@@ -41,21 +45,32 @@ def generate(random: Random, seed: int) -> Stage:
     turns = [(DOCTOR, "ann"), (NURSE, ("ann", "bob")[seed % 2]), (PROGRAM, ("bob", "ann")[seed % 2])]
     for writer, chart in (*turns, *[(PROGRAM, "ann")] * (not has_source)):
         sent = [*table[chart], *[messages[chart].misfiled()] * (writer is PROGRAM and has_source)]
+        if writer is not PROGRAM:  # Another seed has the other half for the same writer and chart.
+            sent = sent[(seed if writer is DOCTOR else seed // 2) % 2 :: 2]
         stage.ask(writer, *(_enveloped(stage, one) for one in sent), Search("Observation", chart))
+    own.send(seed)
+    stage.ask(NURSE, *messages["ann"].of_other_types())
+    stage.ask((PROGRAM, DOCTOR)[seed % 2], *messages["ann"].of_other_types())
     sound = [one for one in table["ann"] if not one.flaw]
-    for writer in limited_writers():
-        stage.ask(writer, *random.sample(sound, 2), *messages["ann"].of_each_action())
+    for turn, writer in enumerate(limited_writers(), seed):
+        sent = [*random.sample(sound, 2), *messages["ann"].of_each_action()]
+        stage.ask(writer, *(sent[turn % 2 :: 2] if has_source or writer.subject != PROGRAM.subject else sent))
     for mishap in get_args(Mishap):
         for message in (sound[0], messages["ann"].correction()):
             stage.ask(random.choice([DOCTOR, PROGRAM]), replace(message, mishap=mishap))
         stage.ask(DOCTOR, replace(sound[0], mishap=mishap, beside=stage.new("Observation", "eva")))
     stage.ask(random.choice([DOCTOR, PROGRAM]), _admission(stage))
-    stage.do(steps.Join(Merge(next(stage.numbers), "eva", "twin")), A_SECOND)
+    across.merge("links" if seed % 2 else "desk")
     stage.ask(PROGRAM, *of_a_duplicate(merged, "eva"))
+    across.send(seed)
+    if seed % 2:
+        stage.ask(PROGRAM, put(stage.all("Patient", "eva")[0], {"link": None}, flaw="a separation of its own"))
     for outage in (*_OUTAGES[:2], random.choice(_OUTAGES[2:])):
         stage.do(steps.Fail(outage), A_SECOND)
         for writer in (DOCTOR, PROGRAM):
             stage.ask(writer, *messages["ann"].needing_lookups())
+        stage.ask((PROGRAM, DOCTOR)[seed % 2], *across.needing_lookups())
+        stage.ask(NURSE, next(repeats(replace(stage.all("Condition", "ann")[0], label=None))))
     stage.do(steps.Fail(None), steps.Suspend(PROGRAM.subject), A_SECOND)
     stage.ask(PROGRAM, sound[0], messages["ann"].correction())
     stage.ask(DOCTOR, *_without_heirs(stage))
@@ -75,9 +90,9 @@ def _without_heirs(stage: Stage) -> Iterator[Message]:
 
 def _enveloped(stage: Stage, message: Message) -> Message:
     if message.method != "PATCH" and message.times == message.entries == 1 and stage.random.random() < 0.3:
-        return replace(message, beside=replace(stage.all("Observation", "ann")[1], id="rec999x", chart="eva"))
-    prefer = "minimal" if message.is_repeat else stage.random.choice(["representation", None])
-    return replace(message, prefer=prefer)
+        beside = replace(stage.all("Observation", "ann")[1], id="rec999x", chart="eva")
+        return replace(message, beside=beside, is_last=stage.random.random() < 0.5)
+    return preferring(message, stage.random.choice(["representation", None]))
 
 
 def _admission(stage: Stage) -> Message:
@@ -130,6 +145,15 @@ class _Messages:
         yield put(self._free, sent=replace(self._free, category="vital-signs"))
         yield put(self._place)
         yield replace(self._post(), method="PUT", target=f"Observation?{numbered(self._new)}")
+
+    def of_other_types(self) -> Iterator[Message]:
+        """Yield writes of records that belong to a chart only by what they refer to, or to none."""
+        hidden, other = self._labelled, {"reference": "Patient/eva"}
+        trail = Record("Provenance", self._new.id, self._new.chart)
+        yield from (post(replace(trail, links=(Link("target", one.name),))) for one in (hidden, self._free))
+        yield post(trail, edits=json.dumps({"target": [{"reference": self._free.name}, other]}), flaw="two patients")
+        about = {"extension": [{"url": "urn:example:related", "valueReference": {"reference": hidden.name}}]}
+        yield put(self._place, about, flaw="a place that refers to a chart")
 
     def needing_lookups(self) -> Iterator[Message]:
         yield from repeats(self._plain)

@@ -37,11 +37,35 @@ def put(old: Record, edits: dict | None = None, sent: Record | None = None, **mo
     return Message("PUT", old.name, new, "u", json.dumps(_NO_META | (edits or {})), touched, **more)
 
 
+def post(new: Record, **more: object) -> Message:
+    return Message("POST", new.type, new, "c", touches=tuple(new.targets()), **more)
+
+
+def preferring(message: Message, prefer: str | None) -> Message:
+    """Ask for a body, unless the echo of a repeated update could not be told from the stored record."""
+    return message if message.is_repeat and message.method == "PUT" else replace(message, prefer=prefer)
+
+
+def by_number(update: Message) -> Message:
+    return replace(update, target=f"{update.record.type}?{numbered(update.record)}", headers=())
+
+
+def renumbered(old: Record, **more: object) -> Message:
+    """Return an update that replaces the number by which other records may name a protected one."""
+    return put(old, {"identifier": [{"system": NUMBERS, "value": "corrected"}]}, keeps=(old.number,), **more)
+
+
+def refiled(new: Record, visit: Record, **more: object) -> Message:
+    """Return the create of a visit that also has the number of a stored one."""
+    numbers = [{"system": NUMBERS, "value": one.number} for one in (new, visit)]
+    return post(new, edits=json.dumps({"identifier": numbers}), **more)
+
+
 def unread(update: Message) -> Iterator[Message]:
     """Yield an update in each further form that a writer can send without having read the record."""
-    by_number, any_version = f"{update.record.type}?{numbered(update.record)}", (("if-match", "*"),)
-    yield replace(update, target=by_number, headers=())
-    yield replace(update, target=by_number, headers=any_version)
+    any_version = (("if-match", "*"),)
+    yield by_number(update)
+    yield replace(by_number(update), headers=any_version)
     yield replace(update, headers=any_version)
 
 

@@ -1,50 +1,81 @@
 """Corrections remove whatever a restriction knows a record by: in overlay mode, and in a vault.
 
 Each kind of restriction has a chart of its own, and meets each kind of writer. The nurse must see no more afterwards,
-and the doctor no less.
+and the doctor no less. A hidden year also holds for a merged chart, which has no restriction of its own.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import count, product
 from random import Random
 
+from tests.privacy.generators.scenes.messages import refiled, renumbered
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
-from tests.privacy.oracle.consents import Selection
+from tests.privacy.oracle.consents import Merge, Selection
 from tests.privacy.oracle.queries import Everything, Search, Update
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import Link, Record
-from tests.privacy.oracle.steps import Fail
+from tests.privacy.oracle.steps import Fail, Join, Store
 
-_KINDS = {"ann": "visit", "bob": "author", "eva": "year", "fay": "record"}
+_KINDS = {"ann": "visit", "bob": "author", "eva": "year", "fay": "record", "gil": "year"}
+_IN_DOUBT = "urn:p2pledger:corrected"
+"""The system of the tags in docs/reference/fhir-writes.md."""
 _WAYS = [*product((PROGRAM, DOCTOR), ("put by etag", "json patch"))]
 
 
 def generate(random: Random, seed: int) -> Stage:
     mode = ("overlay", "vault")[seed % 2]
-    stage = Stage(random, settings_for(random, mode=mode, has_source=True, is_chart_long=seed % 4 == 2), _KINDS)
+    settings = settings_for(random, mode=mode, has_source=True, is_chart_long=seed % 4 == 2)
+    stage = Stage(random, settings, [*_KINDS, "twin"])
     charts = {name: _Chart(stage, name, kind) for name, kind in _KINDS.items()}
+    waiting = [stage.add("Observation", "gil", day=f"2019-05-0{day}") for day in (1, 2, 3)]
+    for name in ("ann", "gil"):  # Whatever a write remembers of a chart is then out of date.
+        old = stage.add("Observation", name, day="2021-05-01")
+        stage.ask(PROGRAM, _redated(old))
     for name, chart in charts.items():
         for excluded in chart.excluded:
-            stage.grant(name, reader=NURSE.subject, excludes=excluded)
-    stage.do(A_SECOND)
+            stage.grant("twin" if name == "gil" else name, reader=NURSE.subject, excludes=excluded)
+    stage.do(Join(Merge(next(stage.numbers), *(("gil", "twin"), ("twin", "gil"))[seed // 2 % 2])), A_SECOND)
     for name, chart in charts.items():
         stage.ask(NURSE, Search("Observation", name))
-        for writer, update in chart.updates:
+        by_gateway = 1 if seed % 4 == 3 else len(chart.updates)
+        for writer, update in chart.updates[:by_gateway]:
             stage.ask(writer, update)
-        for writer, update in chart.updates[::2]:  # A second update must not drop what the first has kept.
-            stage.ask(writer, replace(update, how="put by etag", is_conditional=False))
+        if ingested := [update for _, update in chart.updates[by_gateway:]]:
+            _ingest(stage, ingested)
+        for writer, update in chart.updates[seed & 2 :: 4]:  # A second update must not drop what the first has kept.
+            stage.ask(
+                writer, replace(update, how="put by etag", is_conditional=False, in_transaction=mode == "overlay")
+            )
         for reader in (NURSE, DOCTOR):
             stage.ask(reader, Everything(name))
     if mode == "overlay":  # Only a lookup can tell that this result belongs to the hidden visit.
         result = charts["ann"].of_a_ward
         moved = replace(result, links=(Link("encounter", stage.all("Encounter", "ann")[1].name),))
-        for outage in ("lookups", "incomplete", "custodian"):
+        for outage, old in zip(("lookups", "incomplete", "custodian"), waiting, strict=True):
             stage.do(Fail(outage))
-            stage.ask(PROGRAM, Update(result, how="put by etag", sent=moved))
+            stage.ask(PROGRAM, Update(result, how="put by etag", sent=moved), _redated(old))
         stage.do(Fail(None))
-        stage.ask(NURSE, Everything("ann"))
+        stage.ask(NURSE, Everything("ann"), Search("Observation", "gil"))
+    _file_again(stage, *stage.all("Encounter", "ann")[:2])
     return stage
+
+
+def _redated(old: Record) -> Update:
+    return Update(old, how="put by etag", sent=replace(old, day=f"2023{old.day[4:]}"))
+
+
+def _ingest(stage: Stage, updates: Sequence[Update]) -> None:
+    """Have the corrections reach the vault together, as those of an export do."""
+    records, sent = zip(*((replace(x.record, version=2), replace(x.sent, version=2)) for x in updates), strict=True)
+    stage.do(Store(records, sent))
+
+
+def _file_again(stage: Stage, hidden: Record, other: Record) -> None:
+    """Send a hidden visit and an ordinary one under a new id, and the hidden one with a new number."""
+    for visit, said in ((hidden, {"keeps": (_IN_DOUBT,)}), (other, {"lacks": (_IN_DOUBT,)})):
+        stage.ask(PROGRAM, refiled(stage.new("Encounter", "ann"), visit, **said))
+    stage.ask(PROGRAM, renumbered(hidden))
 
 
 class _Chart:

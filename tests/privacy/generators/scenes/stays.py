@@ -5,7 +5,7 @@ from random import Random
 
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle import queries, steps
-from tests.privacy.oracle.consents import Selection
+from tests.privacy.oracle.consents import Merge, Selection
 from tests.privacy.oracle.queries import Create, Search, Update
 from tests.privacy.oracle.readers import Scope, patient_herself
 from tests.privacy.oracle.records import Link, Record
@@ -15,7 +15,9 @@ _OF_A_VISIT = ("Observation", "Flag", "ServiceRequest", "MedicationRequest", "Do
 
 def generate(random: Random, seed: int) -> Stage:
     mode = ("overlay", "vault")[seed % 2]
-    stage = Stage(random, settings_for(random, mode=mode, is_chart_long=seed % 4 == 2, has_source=True), ["ann", "bob"])
+    stage = Stage(
+        random, settings_for(random, mode=mode, is_chart_long=seed % 4 == 2, has_source=True), ["ann", "bob", "twin"]
+    )
     reason = stage.add("Condition", "ann", "PSY", labelled_by="code")
     named = _visit(stage, None, Link("reasonReference", reason.name))
     diagnosed, later, outpatient = _visit(stage, None), _visit(stage, None), _visit(stage, None, is_stay=False)
@@ -23,6 +25,8 @@ def generate(random: Random, seed: int) -> Stage:
     for visit in (diagnosed, outpatient):
         stage.add("Condition", "ann", "PSY", Link("encounter", visit.name), labelled_by="code")
     stage.admit("bob")
+    heirs = [stage.add("Observation", chart) for chart in ("bob", "twin")]
+    stage.add("DiagnosticReport", "bob", "PSY", Link("result", stage.add("Observation", "twin").name))
     for chart in ("ann", "bob"):
         stage.open_all(chart, reader=DOCTOR.subject)
     stage.ask(DOCTOR, queries.Everything("ann"))
@@ -34,7 +38,19 @@ def generate(random: Random, seed: int) -> Stage:
     _read(stage, diagnosed)
     if mode == "vault":
         _correct(stage)
+    _pass_on(stage, heirs)
     return stage
+
+
+def _pass_on(stage: Stage, heirs: list[Record]) -> None:
+    """Hide results that the nurse has just seen: by a merge, and by writing a sensitive report of each."""
+    search = Search("Observation", "bob")
+    stage.do(steps.Join(Merge(next(stage.numbers), "bob", "twin"), relabels=stage.script.mode == "vault"), A_SECOND)
+    stage.ask(NURSE, search)
+    for heir, in_transaction in zip(heirs, stage.random.sample([False, True], 2), strict=True):
+        report = stage.new("DiagnosticReport", "bob", "PSY", Link("result", heir.name))
+        stage.ask(PROGRAM, Create(report, in_transaction=in_transaction))
+        stage.ask(NURSE, search)
 
 
 def _visit(stage: Stage, label: str | None, *links: Link, is_stay: bool = True) -> Record:
@@ -53,7 +69,7 @@ def _read(stage: Stage, stay: Record) -> None:
 
 def _correct(stage: Stage) -> None:
     """Write to the vault, where messages cannot be undone as in `feed.py`. The nurse must see no more afterwards."""
-    (ordinary, sensitive), search = stage.all("Observation", "bob"), Search("Observation", "bob")
+    (ordinary, sensitive, _), search = stage.all("Observation", "bob"), Search("Observation", "bob")
     stage.ask(DOCTOR, search, *(Update(ordinary, flaw=one) for one in ("other patient", None, "old version")))
     stage.ask(
         NURSE,

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from random import Random
 
+from tests.privacy.generators.scenes.filings import Filings
 from tests.privacy.generators.scenes.messages import (
     FIRST,
     by_patient_number,
@@ -15,37 +16,44 @@ from tests.privacy.generators.scenes.messages import (
     numbered,
     of_a_duplicate,
     patch,
+    preferring,
     put,
     repeats,
     unread,
 )
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle import steps
-from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.queries import Message
 from tests.privacy.oracle.records import NUMBERS, OURS, Link, Record
 
 
 def generate(random: Random, seed: int) -> Stage:
     settings = settings_for(random, mode="vault", has_source=seed != 3, is_newest_protocol=seed % 3 != 2)
-    stage = Stage(random, settings, ["ann", "bob", "eva", "twin"])
+    stage = Stage(random, settings, ["ann", "bob", "eva", "fay", "twin"])
     merged = stage.add("Observation", "twin", "PSY")
     ann, bob = _Messages(stage, "ann"), _Messages(stage, "bob")
-    stage.open_all("ann", reader=DOCTOR.subject)
+    own, across = Filings(stage, "fay", "fay"), Filings(stage, *(("eva", "twin"), ("twin", "eva"))[seed // 2 % 2])
+    for chart in ("ann", "fay"):
+        stage.open_all(chart, reader=DOCTOR.subject)
     stage.grant("bob", *random.choice([("objection",), ("block", OURS, ())]))
     stage.do(A_SECOND)
-    for writer in limited_writers():
-        stage.ask(writer, *ann.of_each_action())
-    stage.ask(NURSE, *ann.about_hidden(), *bob.of_each_action())
-    stage.ask(DOCTOR, *ann.flawed(), *ann.needing_a_source(), *ann.about_hidden(), *ann.ordinary())
+    for turn, writer in enumerate(limited_writers(), seed):  # The next seed has the other half of each table.
+        sent = [*ann.of_each_action()]
+        stage.ask(writer, *(sent[turn % 2 :: 2] if settings.has_source or writer.subject != PROGRAM.subject else sent))
+    stage.ask(NURSE, *[*ann.about_hidden(), *bob.of_each_action()][seed % 2 :: 2])
+    stage.ask(DOCTOR, *[*ann.flawed(), *ann.needing_a_source(), *ann.about_hidden(), *ann.ordinary()][seed % 2 :: 2])
     fed = (bob, ann)[seed % 2]
-    stage.ask(PROGRAM, *fed.flawed(), *fed.about_hidden(), *fed.ordinary())
-    stage.do(steps.Join(Merge(next(stage.numbers), "eva", "twin")))
+    prefer = (None, "representation")[seed // 2 % 2]
+    stage.ask(PROGRAM, *fed.flawed(), *(preferring(one, prefer) for one in fed.about_hidden()), *fed.ordinary())
+    if seed % 4 != 2:  # That would repeat seed 0.
+        own.send(seed)
+    across.merge()
     stage.ask(PROGRAM, *of_a_duplicate(merged, "eva"))
+    across.send(seed)
     stage.do(steps.Fail("disk"), A_SECOND)
     stage.ask(PROGRAM, ann.post(), ann.correction())
     stage.do(steps.Fail(None), steps.Suspend(PROGRAM.subject), A_SECOND)
-    stage.ask(PROGRAM, *ann.of_each_action())
+    stage.ask(PROGRAM, *[*ann.of_each_action()][seed % 2 :: 2])
     return stage
 
 
@@ -86,6 +94,7 @@ class _Messages:
         plain, posted, by_put = self._plain, self.post(times=2), self.post()
         yield from repeats(plain)
         yield by_patient_number(self.post())
+        yield self.post(times=2)
         twice = self.post(entries=2)
         yield replace(twice, headers=(("if-none-exist", numbered(twice.record)),))
         yield _put(plain, sent=replace(plain, links=()), source_keeps=(self._visit.name,))

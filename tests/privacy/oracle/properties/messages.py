@@ -1,7 +1,7 @@
 """Judge a message by what was stored: all of it or nothing, as sent, protected, and logged."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from tests.privacy.oracle import outages
 from tests.privacy.oracle.access import NO, YES, Verdict
@@ -9,9 +9,10 @@ from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.properties.logged import details_of
 from tests.privacy.oracle.queries import Message
-from tests.privacy.oracle.transcript import Exchange
+from tests.privacy.oracle.transcript import Effect, Exchange
 
 _ACTIONS = {"c": "create", "u": "update", "d": "delete"}
+_UNKNOWN_LABEL = "does not understand its security label"
 
 
 def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
@@ -32,6 +33,8 @@ def _outcome(judge: Judge, exchange: Exchange) -> Iterator[str]:
         yield "confirmed, and not stored"
     if effects and 400 <= exchange.status < 500 and "This entry is stored" not in exchange.text:
         yield "refused, and yet stored"
+    if is_confirmed and message.warns != (_UNKNOWN_LABEL in exchange.text):
+        yield "no warning of an unknown label" if message.warns else "warning of a label that is understood"
     if any(one.is_blind for one in effects):
         yield "replaced a version that was not checked"
     has_full_token = not caller.patient and all(one.actions == "cruds" for one in caller.scopes)
@@ -53,7 +56,8 @@ def _may_send(oracle: Oracle, exchange: Exchange) -> Verdict:
     if oracle.is_source(caller) and not message.reads:
         return YES
     # The server's refusal to delete a record would reveal any other that refers to it.
-    rest = (one for one in current.values() if one.chart == message.record.chart and message.action == "d")
+    charts = oracle.identities(message.record.chart) if message.action == "d" else ()
+    rest = (one for one in current.values() if one.chart in charts)
     return min((oracle.may_see(caller, one) for one in (*map(current.get, message.touches), *rest)), default=YES)
 
 
@@ -69,13 +73,31 @@ def _content(judge: Judge, exchange: Exchange) -> Iterator[str]:
         kept = *message.keeps, *(message.source_keeps if oracle.is_source(caller) else unseen)
         if not all(one in stored for one in kept):
             yield "protection lost"
+        if any(one in stored for one in message.lacks) or _gains_label(oracle, message, effect):
+            yield "protection that the record never had"
+        if message.method == "PATCH" and effect.resource.get("language") != "de":
+            yield "patch not applied"
         literal = {name: one for name, one in effect.sent.items() if name not in ("id", "meta") and "?" not in str(one)}
         if message.action == "u" and current.get(effect.name, message.record).chart != message.record.chart:
             del literal["subject"]  # A record stays in its merged chart.
-        if effect.resource | literal != effect.resource:
+        if not all(_is_as_sent(one, effect.resource.get(name), kept) for name, one in literal.items()):
             yield "not stored as sent"
         if caller.is_patient and "PATRPT" not in stored:
             yield "a patient's record looks like the hospital's"
+
+
+def _is_as_sent(sent: object, stored: object, kept: Collection[str]) -> bool:
+    """A list may have further values at its end, if each is one that must be kept."""
+    if not (isinstance(sent, list) and isinstance(stored, list)):
+        return sent == stored
+    return stored[: len(sent)] == sent and all(any(x in str(one) for x in kept) for one in stored[len(sent) :])
+
+
+def _gains_label(oracle: Oracle, message: Message, effect: Effect) -> bool:
+    old = oracle.state.current.get(effect.name)
+    if old is None or oracle.whole_labels(old).possible or "security" in str(effect.sent):
+        return False
+    return message.action == "u" and "security" in effect.resource.get("meta", {})
 
 
 def _log(judge: Judge, exchange: Exchange) -> Iterator[str]:
