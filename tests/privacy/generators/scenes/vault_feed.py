@@ -32,7 +32,8 @@ def generate(random: Random, seed: int) -> Stage:
     stage = Stage(random, settings, ["ann", "bob", "eva", "fay", "twin"])
     merged = stage.add("Observation", "twin", "PSY")
     ann, bob = _Messages(stage, "ann"), _Messages(stage, "bob")
-    own, across = Filings(stage, "fay", "fay"), Filings(stage, *(("eva", "twin"), ("twin", "eva"))[seed // 2 % 2])
+    own = Filings(stage, "fay", "fay") if seed % 4 < 2 else None  # Two seeds send the whole table.
+    across = Filings(stage, *(("eva", "twin"), ("twin", "eva"))[seed // 2 % 2])
     for chart in ("ann", "fay"):
         stage.open_all(chart, reader=DOCTOR.subject)
     stage.grant("bob", *random.choice([("objection",), ("block", OURS, ())]))
@@ -45,7 +46,7 @@ def generate(random: Random, seed: int) -> Stage:
     fed = (bob, ann)[seed % 2]
     prefer = (None, "representation")[seed // 2 % 2]
     stage.ask(PROGRAM, *fed.flawed(), *(preferring(one, prefer) for one in fed.about_hidden()), *fed.ordinary())
-    if seed % 4 != 2:  # That would repeat seed 0.
+    if own:
         own.send(seed)
     across.merge()
     stage.ask(PROGRAM, *of_a_duplicate(merged, "eva"))

@@ -20,7 +20,6 @@ from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
 from p2pledger.primitives.errors import Code
 from p2pledger.records.version_history import last_versions
-from p2pledger.records.wire.custodian_wire import TakeIn
 from p2pledger.wallet.keyring import Patient
 from tests.support.client.readers import CUSTODIAN, PATIENT_BOX
 from tests.support.consents import data, deny, permit
@@ -123,7 +122,7 @@ async def test_a_hidden_period_also_holds_for_a_merged_chart_in_a_vault(tmp_path
         _restrict(place, "2019")
         for one in (one | {"effectiveDateTime": "2024-05-06"} for one in results):
             if way == "ingest":
-                await place.hospital.dispatcher.intake.take(TakeIn(json.dumps(one).encode(), (("twin", PIDS["twin"]),)))
+                await place.custodian.take_in(json.dumps(one).encode(), [("twin", PIDS["twin"])])
             else:
                 answer = await place.ask("PUT", f"Observation/{one['id']}", one, who="feed", scope="system/*.cu")
                 assert answer.status_code == 200
