@@ -23,7 +23,6 @@ from tests.privacy.oracle.queries import Message
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import CHART_NUMBERS, NUMBERS, Link, Record
 from tests.privacy.oracle.steps import Join
-from tests.support import consents
 
 _PSY, _ETH = '"PSY"', '"ETH"'
 
@@ -129,7 +128,8 @@ class Filings:
 
     def _with_labels(self) -> Iterator[Message]:
         """Yield records whose label is on their Bundle, or is one that nobody understands."""
-        label, unknown = consents.labels("PSY")["securityLabel"], [{"system": "urn:example:local", "code": "X9"}]
+        label = [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "PSY"}]
+        unknown = [{"system": "urn:example:local", "code": "X9"}]
         for kind in ("transaction", "batch"):
             bundle = json.dumps({"type": kind, "meta": {"security": label}})
             yield post(self._new(), bundle=bundle, keeps=(_PSY,), beside=self._new(), is_last=True)
