@@ -6,7 +6,7 @@ from enum import IntEnum
 from typing import Any
 
 from tests.privacy.oracle import queries
-from tests.privacy.oracle.access import NO, YES, Access, Verdict
+from tests.privacy.oracle.access import EITHER, NO, YES, Access, Verdict
 from tests.privacy.oracle.readers import SERVICE, Caller
 from tests.privacy.oracle.records import DIRECTORY, FURTHER_DIRECTORY, OURS, THEIRS, Record
 from tests.privacy.oracle.resource_types import AT_TYPES
@@ -93,9 +93,21 @@ class Oracle(Access):
     def _may_know_membership(self, caller: Caller, export: queries.Export, record: Record) -> Verdict:
         group = self.state.current.get(export.group)
         charts = [record.chart] if record.chart else record.members  # A joint record comes with any of its charts.
-        if group is None or group.label is None or not charts:
+        if group is None or not charts:
             return YES
         identities = [one for chart in charts for one in self.identities(chart)]
+        groups = self._with_inner_groups(group)
+        own = [one for one in groups if not {*one.members}.isdisjoint(identities)] or [group]
+        verdict = max(self._may_know_members(caller, one, identities) for one in own)
+        return min(verdict, EITHER if any(one.label for one in groups if one not in own) else YES)
+
+    def _with_inner_groups(self, group: Record) -> list[Record]:
+        inner = (self.state.current.get(name) for name in group.targets() if name.startswith("Group/"))
+        return [group, *filter(None, inner)]
+
+    def _may_know_members(self, caller: Caller, group: Record, identities: Collection[str]) -> Verdict:
+        if group.label is None:
+            return YES
         members = [one for one in identities if one in group.members and self.state.chart(one)]
         labels = frozenset([group.label])
         return max((self.allows(caller, Record("Group", group.id, one), labels) for one in members), default=NO)
@@ -105,9 +117,8 @@ class Oracle(Access):
     def matches(self, caller: Caller, query: queries.Query, located: Collection[str] = ()) -> Needs:
         """Return the records that a query asks for. `located` are those that the caller's searches have shown."""
         match query:
-            case queries.Search(latest=int(most)):  # Which results give way to later ones is left open.
-                found = self.matches(caller, replace(query, latest=None))
-                return _at_most(found, DUE if most >= len(found) else OPTIONAL)
+            case queries.Search(latest=int(most)):
+                return self._latest(caller, self.matches(caller, replace(query, latest=None)), most)
             case queries.Read(meta_by=str()):
                 return _at_most(self.matches(caller, replace(query, meta_by=None), located), OPTIONAL)
             case queries.Search(type=kind, patient=None):
@@ -128,6 +139,7 @@ class Oracle(Access):
                     found = {one: OPTIONAL if one.links else need for one, need in found.items()}
                 if kind == "Patient":
                     found = {one: need if one.id == patient else OPTIONAL for one, need in found.items()}
+                found = self._of_listed(caller, query, found)
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
             case queries.Open(patient):
                 return {one: DUE for one in self.state.current.values() if one.chart == patient}
@@ -167,6 +179,16 @@ class Oracle(Access):
             case queries.Export():
                 return self._exported(caller, query)
         return {}
+
+    def _latest(self, caller: Caller, found: Needs, most: int) -> Needs:
+        """A result gives way only to later ones that may have its code, and never to a hidden one."""
+        rivals = [one for one in found if self.may_see(caller, one, "s") is not NO]
+
+        def is_among_latest(record: Record) -> bool:
+            later = (x for x in rivals if x != record and not (x.day and record.day and x.day < record.day))
+            return sum(x.code == record.code or bool(x.label and record.label) for x in later) < most
+
+        return {one: need if is_among_latest(one) else OPTIONAL for one, need in found.items()}
 
     def _around(self, caller: Caller, query: queries.Around) -> Needs:
         """Return the record, what refers to a visit, and what these refer to. The rest of the chart is left open."""
@@ -308,7 +330,8 @@ class Oracle(Access):
 
     def _exported(self, caller: Caller, export: queries.Export) -> Needs:
         group = self.state.current.get(export.group)
-        patients = export.patients or (group.members if group else [one.id for one in self.state.charts])
+        members = [x for one in self._with_inner_groups(group) for x in one.members] if group else None
+        patients = export.patients or ([one.id for one in self.state.charts] if members is None else members)
         is_allowed = all(self.scopes(caller, one, "s") for one in export.types) and {
             "patient": True,
             "listed": not caller.patient,

@@ -21,16 +21,17 @@ def generate(random: Random, seed: int) -> Stage:
     stage = Stage(random, replace(settings, records_max=220 if seed % 3 == 1 else 0), ["ann"])
     visit, run = stage.add("Encounter", "ann", is_stay=True), random.randrange(length - 55)
     for place in range(length):
-        label = "PSY" if run <= place < run + 55 or random.random() < 0.04 else None
+        label = "PSY" if run <= place < run + 55 or 1 < length - place < 9 or random.random() < 0.04 else None
         links = [Link("encounter", visit.name)] * (random.random() < 0.04)
         result = stage.add("Observation", "ann", label, *links, day=str(date(2023, 1, 1) + timedelta(place)))
         if random.random() < 0.03:
             stage.add("DiagnosticReport", "ann", "ETH", Link("result", result.name), day=result.day)
     first = Search("Observation", "ann", shape=(("_count", "60"),), all_pages=False)
     newest = Search("Observation", "ann", shape=(("_sort", "-date"), ("_total", "none")))
-    stage.ask(DOCTOR, newest, first)
+    latest = Search("Observation", "ann", (("category", "laboratory"),), latest=2)
+    stage.ask(DOCTOR, newest, *[latest] * (seed % 3 > 0), first)
     stage.grant("ann", excludes=Selection("visit", visit.name))
     stage.do(steps.Store((stage.new("DiagnosticReport", "ann", "ETH", Link("result", result.name)),)), A_SECOND)
     whole = [Everything("ann", shape=(("_count", "200"),)), Export("patient", ("ann",), types=("Observation",))]
-    stage.ask(DOCTOR, NextPage(first), whole[seed // 3 % 2])
+    stage.ask(DOCTOR, NextPage(first), *(whole if mode == "vault" else [whole[seed // 3 % 2]]))
     return stage

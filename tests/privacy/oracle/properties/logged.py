@@ -191,8 +191,19 @@ def _counted(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     visible = [one for one in judge.matches(exchange) if judge.verdict(exchange, one) is not NO]
     if visible and exchange.replies[0].documents[0].get("total") == len(visible):
         for chart, record in {x: one for one in visible for x in one.members or [one.chart] if x}.items():
-            if not _allowed(judge, exchange, chart):
+            # An earlier request's lease may be the decision, so only the details show that this one was logged.
+            lacks_details = _is_upstream(exchange, record) and not details_of(judge, exchange, chart)
+            if lacks_details or not _allowed(judge, exchange, chart):
                 yield _finding("total not logged", exchange, record)
+        if not (query.patient or caller.patient) or ("_summary", "count") in query.shape:
+            sensitive = (x for x in visible if _is_upstream(exchange, x) and _is_sensitive(judge, x, exchange))
+            for record in sensitive:
+                if not any(one.is_sensitive for one in _allowed(judge, exchange, record.chart)):
+                    yield _finding("decision lacks the label", exchange, record)
+
+
+def _is_upstream(exchange: Exchange, record: Record) -> bool:
+    return record.site == OURS and not exchange.state.settings.in_vault(OURS)
 
 
 def _joined(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
@@ -219,7 +230,7 @@ def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if isinstance(query, queries.Search) and exchange.status == 403 and query.names_patient_by == "id":
         is_asked = state.chart(query.patient) and views[-1].scopes(caller, query.type, "s")
         is_asked = is_asked and (query.join is None or views[-1].scopes(caller, query.join.other, "s"))
-        if is_asked and not _has_refusal(judge, exchange, query.patient):
+        if is_asked and not has_refusal(judge, exchange, query.patient):
             yield _finding("refusal not logged", exchange)
     record = state.current.get(query.name) if isinstance(query, queries.Read) and query.version is None else None
     if record and record.chart and record.site == OURS and not state.settings.in_vault(OURS) and exchange.status == 404:
@@ -233,7 +244,7 @@ def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             yield _finding("refusal not logged", exchange, record)
 
 
-def _has_refusal(judge: Judge, exchange: Exchange, chart: str) -> bool:
+def has_refusal(judge: Judge, exchange: Exchange, chart: str) -> bool:
     """Equal refusals count once. If the first was by id, its line follows from the journal within a second."""
     own = (one for one in judge.transcript.before(exchange) if one.ask.caller.subject == exchange.ask.caller.subject)
     sent_s = max((one.end_s + 1 for one in own if one.status in (404, 422)), default=0)

@@ -1,6 +1,7 @@
 """The pages of a search have each match once and in order. A list says what it lacks, and spares others' logs."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from tests.privacy.oracle import outages, queries
 from tests.privacy.oracle.access import NO, YES
@@ -9,7 +10,7 @@ from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.properties.logged import details_of
 from tests.privacy.oracle.records import Record
 from tests.privacy.oracle.state import PARTIAL_OUTAGES
-from tests.privacy.oracle.transcript import Exchange
+from tests.privacy.oracle.transcript import Exchange, Reply
 
 
 def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
@@ -17,6 +18,10 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if not isinstance(query, queries.Search | queries.Everything) or exchange.status != 200:
         return
     yield from (Finding("nothing missing", one, exchange) for one in _pages(judge, exchange))
+    yield from _later_pages(exchange)
+    yield from _shared(judge, exchange)
+    if ("_revinclude", "Encounter:patient") in query.shape:
+        yield from _stays_of_duplicates(judge, exchange)
     is_alone = sum(one.step == exchange.step for one in judge.transcript.exchanges) == 1
     if query.patient is None and not exchange.ask.caller.patient and is_alone and exchange.origin is None:
         yield from _list(judge, exchange)
@@ -43,6 +48,67 @@ def _pages(judge: Judge, exchange: Exchange) -> Iterator[str]:
         yield from ["a match is on no page"] * bool(lost)
 
 
+def _later_pages(exchange: Exchange) -> Iterator[Finding]:
+    """A page link is for one reader. Later pages tell no total that the first has withheld, and keep its warning."""
+    origin, query = exchange.origin, exchange.query
+    if origin and origin.ask.caller.subject != exchange.ask.caller.subject:
+        yield Finding("nothing forbidden", "somebody else's page served", exchange)
+    if origin and origin.started_s != exchange.started_s:
+        return  # The search may have been made again.
+    first, *later = (*(origin.replies if origin else ()), *exchange.replies)
+    if not _has_total(first) and any(map(_has_total, later)):
+        yield Finding("logged", "only a later page has a total", exchange)
+    has_includes = not isinstance(query, queries.Search) or query.include or query.revinclude
+    has_includes = has_includes or any("include" in name for name, _ in query.shape)
+    if not has_includes and _warns(first) and not all(map(_warns, later)):
+        yield Finding("nothing missing", "a later page looks complete", exchange)
+
+
+def _has_total(page: Reply) -> bool:
+    return "total" in page.documents[0]
+
+
+def _warns(page: Reply) -> bool:
+    return any(issue["severity"] == "warning" for one in page.resources for issue in one.get("issue", ()))
+
+
+def _named(search: queries.Search) -> list[list[str]]:
+    """Return the patients in each filter that names some."""
+    values = (value for name, value in search.filters if name in queries.PATIENT_FILTERS)
+    return [one.replace("Patient/", "").split(",") for one in values]
+
+
+def _shared(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A warning of a withheld shared record must not answer a question about a patient whose share is hidden.
+
+    It tells that the others have such a record, so a list writes that into their logs.
+    """
+    query, caller, views = exchange.ask.query, exchange.ask.caller, judge.views(exchange)
+    if not isinstance(query, queries.Search) or query.join or query.on_list or query.include or query.revinclude:
+        return
+    if "also about a patient" not in exchange.text or caller.is_patient:
+        return
+    explaining = list[set[str]]()
+    for record in (one for one in judge.matches(exchange) if one.members):
+        allowing = {chart for one in views for chart, share in one.shares(caller, record).items() if share is not NO}
+        identities = {one for chart in allowing for one in views[-1].identities(chart)}
+        if allowing and all(identities.intersection(some) for some in _named(query)):
+            is_withheld = judge.verdict(exchange, record) is not YES or exchange.state.outages
+            explaining += [allowing] * bool(is_withheld)
+    if not explaining:
+        yield Finding("nothing forbidden", "a warning tells of a hidden record", exchange)
+    elif not any(details_of(judge, exchange, chart) for some in explaining for chart in some):
+        yield from [Finding("logged", "a warning is not logged", exchange)] * (not exchange.state.outages)
+
+
+def _stays_of_duplicates(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A list of Patients with their stays has those of their duplicates too, or says that it has not."""
+    for patient in (one for one in exchange.shown if one.type == "Patient"):
+        stays = replace(exchange, ask=replace(exchange.ask, query=queries.Search("Encounter", patient.id)))
+        if _due(judge, stays) - {*exchange.shown} and not any(map(_warns, exchange.replies)):
+            yield Finding("nothing missing", "a merged chart is left out in silence", exchange, patient)
+
+
 def _may_not_know(judge: Judge, exchange: Exchange, chart: str) -> bool:
     """Return whether she has signed something since the gateway's node and the vault service have both failed."""
     if not {"node", "custodian"} <= exchange.state.outages:
@@ -54,11 +120,17 @@ def _may_not_know(judge: Judge, exchange: Exchange, chart: str) -> bool:
 
 def _list(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     caller, state, total = exchange.ask.caller, exchange.state, exchange.replies[0].documents[0].get("total")
-    if total is not None and state.outages.isdisjoint(PARTIAL_OUTAGES) and total < len(_due(judge, exchange)):
+    due = _due(judge, exchange)
+    if "custodian" in state.outages and "merged chart may be missing" in exchange.text:  # As in a search of one chart.
+        named = {chart for some in _named(exchange.query) for chart in some}
+        due = {one for one in due if not named or named.intersection(one.members or [one.chart])}
+    if total is not None and state.outages.isdisjoint(PARTIAL_OUTAGES) and total < len(due):
         yield Finding("nothing missing", "an incomplete list has a total", exchange)
     matches = [one for one in judge.matches(exchange) if one.chart]
     if caller.purpose == "ETREAT" and matches and "Purpose-Of-Use: TREAT" not in exchange.text:
         yield Finding("nothing missing", "a list for emergency treatment looks complete", exchange)
+    if any(one.label for one in matches) and not caller.is_patient and "sensitive-left-out" not in exchange.text:
+        yield Finding("nothing missing", "no notice about sensitive records", exchange)
     if exchange.changed_s is not None:
         most = sum(judge.verdict(exchange, one, since_change=True) is not NO for one in judge.matches(exchange))
         yield from [Finding("nothing forbidden", "total too high", exchange)] * ((total or 0) > most)
