@@ -23,6 +23,7 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "wallet": 6,
     "blackout": 14,
     "crowd": 8,
+    "sequels": 8,
     "feed": 8,
     "stays": 8,
     "long-chart": 6,

@@ -10,6 +10,7 @@ from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.known_faults import FAULTS, Fault
 from tests.privacy.oracle.properties import (
+    exports,
     logged,
     messages,
     no_difference,
@@ -30,6 +31,7 @@ _CHECKS = (
     writes.check,
     messages.check,
     pages.check,
+    exports.check,
 )
 
 

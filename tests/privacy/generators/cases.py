@@ -28,6 +28,7 @@ from tests.privacy.generators.scenes import (
     read_only,
     relapse,
     review,
+    sequels,
     stays,
     vault_feed,
     vault_ways,
@@ -42,6 +43,7 @@ SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "l
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
+SCENES |= {"sequels": sequels}
 
 
 def generate(mode: str, seed: int) -> Case:
