@@ -25,7 +25,7 @@ def generate(random: Random, seed: int) -> Stage:
         return _common_name(random)
     limits = (("nurse", RoleLimits(("Patient", "Observation", "Encounter"), 18)),)
     names = random.sample([*_REFUSING, *_OPEN, "twin"], len(_REFUSING) + len(_OPEN) + 1)
-    settings = settings_for(random, limits=limits, is_chart_long=seed % 4 == 1, page=15)
+    settings = settings_for(random, limits=limits, is_chart_long=seed % 2 == 1, page=15)
     stage = Stage(random, replace(settings, leases="none") if seed % 8 == 1 else settings, names)
     _fill(stage, names)
     for chart, refuse in zip(_REFUSING, stage.refusals(), strict=False):
@@ -40,14 +40,12 @@ def generate(random: Random, seed: int) -> Stage:
     lists = _lists(stage)
     if seed % 2:
         _without_vault_service(stage, lists)
-    stage.ask(DOCTOR, *random.sample(lists, len(lists)))
-    if seed % 4 < 2:
-        _totals(stage)
-        stage.ask(DOCTOR, *_aimed_searches(stage))
-    if seed % 4:
         stage.ask(DOCTOR, *_named_lists(random))
-    _other_readers(stage)
-    _limited_readers(stage, lists)
+    _totals(stage)
+    if seed % 8 != 1:  # That seed has no leases, so each patient of a list costs a block.
+        stage.ask(DOCTOR, *random.sample(lists, len(lists)), *_aimed_searches(stage))
+        _other_readers(stage)
+        _limited_readers(stage, lists)
     _changes_between_pages(stage)
     _changes_while_waiting(stage, seed)
     for outage in _LAST_OUTAGES[seed % 4]:

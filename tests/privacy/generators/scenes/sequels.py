@@ -60,6 +60,7 @@ _CHANGES: Mapping[str, _Change] = {
     "objects": lambda stage, chart: stage.grant(chart, "objection", purposes=("TREAT",)),
     "blocks": lambda stage, chart: stage.grant(chart, "block", stage.random.choice([DOCTOR.subject, "physician"]), ()),
     "revokes": _revoke,
+    "narrative": _revoke,
     "person": _excluding("person", lambda *_: DOCTOR.subject),
     "label": _excluding("label", lambda *_: "PSY"),
     "visit": _excluding("visit", lambda *where: _visit(*where).name),
@@ -112,6 +113,7 @@ def _patients_change(random: Random, settings: Settings) -> Stage:
     for _ in range(12 * is_upstream):  # These fill the first page of a list.
         stage.add("Observation", "ann")
     _admit(stage, [*changes, "merged-twin", *(f"paged-{one}" for one in paged)])
+    stage.add("Condition", "narrative", "PSY", Link("encounter", _visit(stage, "narrative").name))
     firsts: list[Query] = [_listed("ann", *changes)] if is_upstream else [_listed(*changes)]
     firsts += _beyond_charts(stage) if is_upstream else []
     for chart in random.sample([*_CHANGES], 4) if is_upstream else ("new-label", "report", "merged", "desk", "year"):
@@ -121,6 +123,7 @@ def _patients_change(random: Random, settings: Settings) -> Stage:
         stage.grant(chart, reader=OURS, labels=("PSY",))
     for chart in (*(x for x in _WITH_TWINS[1:] if x in changes), *(f"paged-{one}" for one in paged)):
         _block_twin(stage, chart)
+    stage.open_all("narrative")  # Her stay is exported with the narrative that tells of her diagnosis.
     _join(stage, "merged", "desk")
     stage.do(A_SECOND)
     stage.ask(DOCTOR, *firsts)
