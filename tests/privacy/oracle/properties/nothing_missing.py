@@ -77,6 +77,9 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         for stay in (one for one in exported if one in matches and now.is_reducible(one)):
             if then.whole_labels(stay) != now.whole_labels(stay):  # The file may tell of what has become sensitive.
                 matches[stay] = min(matches[stay], OR_WARNING)
+            was_whole, is_whole = (x.allows(exchange.ask.caller, stay, x.whole_labels(stay).sure) for x in (then, now))
+            if was_whole is YES and is_whole is NO:  # The file has a narrative that she has closed since.
+                matches[stay] = min(matches[stay], OR_WARNING)
     required = [one for one, need in matches.items() if not _is_excused(judge, exchange, need, one)]
     if _lists_all(exchange):
         shown = {*exchange.shown}
