@@ -37,6 +37,8 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "failing-server": 8,
     "bad-files": 4,
     "hung": 8,
+    "broken-lookups": 8,
+    "last-minute": 8,
 }
 """The seeds of each run count from 0."""
 VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))

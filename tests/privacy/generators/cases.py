@@ -18,10 +18,12 @@ from tests.privacy.generators.scenes import (
     backlog,
     bad_files,
     blackout,
+    broken_lookups,
     crowd,
     failing_server,
     feed,
     hung,
+    last_minute,
     long_chart,
     night_shift,
     protection,
@@ -42,6 +44,7 @@ SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "l
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
+SCENES |= {"broken-lookups": broken_lookups, "last-minute": last_minute}
 
 
 def generate(mode: str, seed: int) -> Case:

@@ -28,7 +28,7 @@ from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.readers import CARER, SERVICE
 from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
-from tests.privacy.oracle.state import MODES, PARTIAL_OUTAGES, Outage, Service, State
+from tests.privacy.oracle.state import MANNERS, MODES, PARTIAL_OUTAGES, Outage, Service, State
 from tests.privacy.oracle.transcript import Notification
 
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
@@ -149,6 +149,8 @@ class Installation:
                 if "copies" in before.outages ^ self.state.outages:
                     for path in (*self._folder.glob("*/copy.db"), *self._folder.glob(f"*/{STATE_COPIES}/*.db")):
                         set_read_only(path, is_read_only="copies" in self.state.outages)
+                if self.state.outages and before.outages <= {*PARTIAL_OUTAGES, *MANNERS}:
+                    return  # The FHIR server has kept its connections.
                 if before.outages - self.state.outages:
                     await self._recover()
             case steps.Stop(services):
@@ -304,6 +306,7 @@ class Installation:
         self.chain.validators[0].set_down(is_down=bool(outages & {"node", "all nodes"}))
         for server in self.servers.values():
             server.outage = min(outages & {"upstream", "wrong patient", *PARTIAL_OUTAGES}, default=None)
+            server.manner = min(outages & MANNERS, default=None)
         for one in self.gateways:
             one.fail_writes(outages)
         self.custodians[OURS].set_read_only(is_read_only="custodian's database" in outages)

@@ -37,6 +37,9 @@ _REFERENCES = {
 _REFERENCES |= {name: name for name in ("appointment", "requester", "author", "recorder", "practitioner", "device")}
 _TOKENS = {"code": "code.coding", "category": "category.coding", "type": "type.coding", "identifier": "identifier"}
 _LOOKED_UP = ("DiagnosticReport", "Condition", "Encounter", "Medication")
+_REVERSE = ("result", "has-member", "derived-from", "encounter", "based-on", "specimen", "location")
+_SLOW_S = 120.0
+"""Longer than any request waits."""
 
 
 class UpstreamServer:
@@ -46,6 +49,7 @@ class UpstreamServer:
         """By `Type/id`, the oldest first."""
         self._changed_s: dict[str, float] = {}
         self.outage: str | None = None
+        self.manner: str | None = None
         self.held: trio.Event | None = None
         """While this is there and not set, whoever asks for anything but a Patient has to wait."""
         self.held_type, self.page = "", 3
@@ -75,6 +79,10 @@ class UpstreamServer:
             return Response.of({"resourceType": "CapabilityStatement", "rest": rest})
         if self.held is not None and parts[:1] != ["Patient"] and self.held_type in ("", *parts[:1]):
             await self.held.wait()
+        if self.manner and self.outage in parts[:1]:
+            return await self._fail_in_manner(parts)
+        if self.outage == "searches by reference" and any(x.partition(":")[0] in _REVERSE for x, _ in parse_qsl(query)):
+            return self._error(500)
         has_failed = self.outage == "later pages" and request.method == "GET" and "_offset=" in query
         has_failed |= self.outage == "lookups" and bool(parts) and parts[0] in _LOOKED_UP
         if has_failed or self.outage in ("upstream", *parts[:1]):
@@ -93,6 +101,13 @@ class UpstreamServer:
             return self._bundle("history", versions[::-1], path, parse_qsl(query))
         found = [one for one in versions if parts[3:] in ([], [one["meta"]["versionId"]])]
         return Response.of(found[-1]) if found else self._error(404)
+
+    async def _fail_in_manner(self, parts: Sequence[str]) -> Response:
+        if self.manner == "slowly":
+            await trio.sleep(_SLOW_S)
+        elif versions := self.versions.get("/".join(parts)):
+            return Response.of(versions[-1])
+        return self._error(404 if self.manner == "with 404" else 500)
 
     def _outcome(self, code: str) -> Resource:
         """Return a message that quotes every record, as a server's own messages may."""

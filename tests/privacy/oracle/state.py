@@ -27,13 +27,18 @@ Outage = Literal[
     "quorum", "node", "all nodes", "gateway's nodes", "custodian", "disk", "database", "custodian's database",
     "upstream", "lookups", "incomplete", "wrong patient", "other member", "staff export", "copies",
     "later pages", "Patient", "Observation", "Encounter", "DiagnosticReport", "Condition", "Practitioner",
+    "ServiceRequest", "Medication", "Binary", "PractitionerRole", "searches by reference",
+    "slowly", "only in searches", "with 404",
 ]  # fmt: skip
 """With `gateway's nodes`, only the vault service reaches them. A full `disk` stops the gateway's access details, and
 `database` everything that it writes, for which a gateway may have a spool. The `custodian's database` and the `copies`
 of the state can still be read. A resource type means that the upstream server fails for that type alone.
 """
 FAILING_TYPES = ("Patient", "Observation", "Encounter", "DiagnosticReport", "Condition", "Practitioner")
-PARTIAL_OUTAGES = (*FAILING_TYPES, "later pages", "incomplete", "lookups")
+FAILING_TYPES += ("ServiceRequest", "Medication", "Binary", "PractitionerRole")
+MANNERS = frozenset({"slowly", "only in searches", "with 404"})
+"""How a type can fail, other than with status 500 for every request. Only searches get the 404."""
+PARTIAL_OUTAGES = (*FAILING_TYPES, "later pages", "incomplete", "lookups", "searches by reference")
 """The outages in which the upstream server answers only some requests, so that a lookup of labels can fail."""
 NO_DECISIONS = frozenset({"quorum", "all nodes", "gateway's nodes"})
 """The outages in which the gateway gets no decision from the chain."""
