@@ -5,9 +5,9 @@ from functools import partial
 
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.judge import TRUST_S, Judge
-from tests.privacy.oracle.readers import CARER, CLINICAL_ROLES
+from tests.privacy.oracle.readers import CARER, CLINICAL_ROLES, Caller
 from tests.privacy.oracle.records import OURS, Record
-from tests.privacy.oracle.state import FAILING_TYPES, NO_DECISIONS, State
+from tests.privacy.oracle.state import FAILING_TYPES, MANNERS, NO_DECISIONS, State
 from tests.privacy.oracle.transcript import Exchange
 
 COPY_AGE_S = 24 * 3600.0
@@ -15,7 +15,8 @@ _NAMES_AGE_S = 3600.0
 NAMES_S = 3000.0
 """For how long a gateway certainly has the names in a chart that it has opened."""
 _OF_THE_LEDGER = NO_DECISIONS | {"node"}
-_OF_SEVERAL_TYPES = queries.Everything | queries.Summary
+_NOT_ESSENTIAL = frozenset({"Observation", "DiagnosticReport", "ServiceRequest"})
+"""The types without which `$summary` goes on for any purpose."""
 
 
 def disclosed(exchange: Exchange) -> list[Record]:
@@ -43,7 +44,8 @@ def why_closed(judge: Judge, exchange: Exchange) -> str | None:
 def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> bool:
     """Return whether an outage may keep a permitted record from this answer, which must then say so."""
     state, settings = exchange.state, exchange.state.settings
-    down = state.outages - ({"database"} if settings.has_spool and not _needs_store(exchange) else set())
+    has_spool = settings.has_spool and (not _needs_store(exchange) or _is_about_one_record(exchange))
+    down = state.outages - MANNERS - ({"database"} if has_spool else set())
     if (
         record is not None
         and record.site == OURS
@@ -53,8 +55,10 @@ def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> 
     if settings.mode == "overlay" and not _needs_store(exchange) and _has_read_before(judge, exchange):
         down -= {"custodian's database"}
     down -= {"staff export", *["copies"] * (down == {"copies"})}
-    if record and exchange.ask.caller.purpose == "BTG" and isinstance(exchange.ask.query, _OF_SEVERAL_TYPES):
+    if record and goes_on_without_a_type(exchange):
         down -= {*FAILING_TYPES} - {record.type}
+    if record and record.type == "Patient" and isinstance(exchange.ask.query, queries.Summary):
+        down -= _NOT_ESSENTIAL
     if _opens_emergency_summary(exchange):  # The vault service has it.
         down -= {"upstream"}
     if not down or (down == {"node"} and settings.mode in ("overlay", "vault") and not settings.nodes_are_old):
@@ -64,9 +68,29 @@ def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> 
         return True
     if isinstance(exchange.query, queries.Export) or _needs_quorum(exchange) or _waits_for_chain(judge, exchange):
         return True
-    if "custodian" in down and _was_answered_before(judge, exchange):
+    if "custodian" in down and _is_in_recent_chart(judge, exchange, record):
         down -= {"custodian"}
     return not down <= _OF_THE_LEDGER
+
+
+def goes_on_without_a_type(exchange: Exchange) -> bool:
+    """Return whether this breaks the glass, and is not a search for a failing type itself."""
+    query = exchange.ask.query
+    is_search = isinstance(query, queries.Search) and query.patient and query.type not in exchange.state.outages
+    return exchange.ask.caller.purpose == "BTG" and bool(
+        is_search or isinstance(query, queries.Everything | queries.Summary)
+    )
+
+
+def _is_about_one_record(exchange: Exchange) -> bool:
+    """Return whether this reads or files a result on the FHIR server, which names its patient itself."""
+    query, state = exchange.ask.query, exchange.state
+    if isinstance(query, queries.Create):
+        record = query.record
+    else:
+        record = state.current.get(query.name) if isinstance(query, queries.Read) else None
+    is_result = record is not None and record.type == "Observation" and record.chart is not None
+    return is_result and state.settings.mode == "overlay"
 
 
 def _opens_emergency_summary(exchange: Exchange) -> bool:
@@ -116,22 +140,55 @@ def _waits_for_chain(judge: Judge, exchange: Exchange) -> bool:
     )
 
 
-def _was_answered_before(judge: Judge, exchange: Exchange) -> bool:
-    """Without the vault service, clinical staff can repeat a search of a chart that has not changed."""
-    state, caller, query = exchange.state, exchange.ask.caller, exchange.ask.query
-    is_clinical = caller.subject in state.staff and state.staff[caller.subject].role in CLINICAL_ROLES
-    if not is_clinical or caller.purpose == "BTG" or not isinstance(query, queries.Search) or query.patient is None:
+def _is_in_recent_chart(judge: Judge, exchange: Exchange, record: Record | None) -> bool:
+    """Without the vault service, clinical staff can go on in a chart that they have searched and that has not changed.
+
+    They can repeat the search, read what it has shown, and file a result.
+    """
+    state, ask, query = exchange.state, exchange.ask, exchange.ask.query
+    is_clinical = ask.caller.subject in state.staff and state.staff[ask.caller.subject].role in CLINICAL_ROLES
+    if not is_clinical or ask.caller.purpose == "BTG":
         return False
     since_s = max(exchange.started_s, exchange.end_s - NAMES_S)
-    same = (x for x in judge.transcript.before(exchange) if x.ask == exchange.ask and x.start_s > since_s)
-    return any(
-        one.status == 200 and not one.state.outages and _about(one.state, query.patient) == _about(state, query.patient)
-        for one in same
-    )
+    recent = (x for x in judge.transcript.before(exchange) if x.start_s > since_s and not x.state.outages)
+    for one in (x for x in recent if isinstance(x.ask.query, queries.Search) and x.status == 200):
+        chart = one.ask.query.patient
+        if chart is None or replace(one.ask, query=query) != ask:
+            continue
+        if isinstance(query, queries.Create):
+            is_covered = _is_about_one_record(exchange) and query.record.chart == chart and not query.record.links
+        elif isinstance(query, queries.Read):
+            is_covered = _is_about_one_record(exchange) and record in one.shown and record.chart == chart
+            is_covered &= state.settings.leases == "none"  # A search under a lease fetches fewer names than a read.
+        else:
+            is_covered = query == one.ask.query
+        now = _without_new_merges(state, one.state) if record and record.chart == chart else state
+        if is_covered and _about(one.state, chart, ask.caller) == _about(now, chart, ask.caller):
+            return True
+    return False
 
 
-def _about(state: State, chart: str) -> State:
-    """Return a state without its outages, and without the choices of patients who share no records with this one."""
-    near = {chart, *(one.other(chart) for one in state.merges), *(x for one in state.records for x in one.members)}
+def _without_new_merges(state: State, earlier: State) -> State:
+    """A merge at the desk costs a recent chart none of its own records, unless the other chart has consents."""
+    with_consents = {one.chart for one in state.consents}
+    plain = (x for x in state.merges if x.how == "desk" and with_consents.isdisjoint([x.survivor, x.duplicate]))
+    new = {*plain} - {*earlier.merges}
+    return replace(state, merges=tuple(one for one in state.merges if one not in new))
+
+
+def _about(state: State, chart: str, caller: Caller) -> State:
+    """Return a state without its outages, other readers' rows, and patients who have nothing to do with this one."""
+    near = {chart, *(x for one in state.records for x in one.members)}
+    for _ in state.merges:
+        near |= {one.other(x) for one in state.merges for x in near} - {None}
     consents = tuple(one for one in state.consents if one.chart in near)
-    return replace(state, outages=frozenset(), consents=consents, revoked=state.revoked & {x.number for x in consents})
+    return replace(
+        state,
+        outages=frozenset(),
+        consents=consents,
+        revoked=state.revoked & {one.number for one in consents},
+        merges=tuple(one for one in state.merges if one.survivor in near),
+        records=tuple(one for one in state.records if one.chart is None or one.chart in near),
+        departed=state.departed & {caller.subject, caller.colleague},
+        changed_staff=tuple(one for one in state.changed_staff if one[0] in (caller.subject, caller.colleague)),
+    )

@@ -6,6 +6,7 @@ from random import Random
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
 from tests.privacy.oracle.queries import Create, Search, Summary
 from tests.privacy.oracle.readers import Caller, Employee
+from tests.privacy.oracle.state import Outage
 from tests.privacy.oracle.steps import Depart, Employ, Fail, Restart, Wait
 
 _COLLEAGUES = (NURSE, Caller("dr-klein"), Caller("dr-falso"))
@@ -25,14 +26,19 @@ def generate(random: Random, seed: int) -> Stage:
         stage.do(A_SECOND, Fail("copies", _FURTHER[seed % 4]), *changes, A_SECOND)
         stage.ask(DOCTOR, Search("Observation", chart), Search("Encounter", None))
         stage.do(Fail(None), Wait(8))
+    if seed % 4 < 2:
+        _broken_export(stage, _FURTHER[seed % 4], restart)
+    return stage
+
+
+def _broken_export(stage: Stage, further: tuple[Outage, ...], restart: Restart) -> None:
     _ask_all(stage)
-    gone, moved, _ = (one.subject for one in random.sample(_COLLEAGUES, len(_COLLEAGUES)))
+    gone, moved, _ = (one.subject for one in stage.random.sample(_COLLEAGUES, len(_COLLEAGUES)))
     stage.do(Depart(gone), Employ(moved, Employee("researcher")), Wait(70))
     _ask_all(stage)
-    for changes in ([Fail("staff export")], [restart], [Fail("staff export", _FURTHER[seed % 2])], [Fail(None)]):
+    for changes in ([Fail("staff export")], [restart], [Fail("staff export", further)], [Fail(None)]):
         stage.do(*changes, Wait(70))
         _ask_all(stage)
-    return stage
 
 
 def _ask_all(stage: Stage) -> None:

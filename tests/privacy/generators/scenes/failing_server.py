@@ -8,11 +8,12 @@ from tests.privacy.oracle import queries
 from tests.privacy.oracle.consents import Merge, Selection
 from tests.privacy.oracle.queries import Download, Everything, Export, Join, NextPage, Query, Search, Summary
 from tests.privacy.oracle.records import Link
-from tests.privacy.oracle.state import PARTIAL_OUTAGES
 from tests.privacy.oracle.steps import Fail
 from tests.privacy.oracle.steps import Join as Merged
 
 _CHARTS, _GLASS = ("eva", "fay", "gus", "kim", "twin"), replace(DOCTOR, purpose="BTG")
+_OUTAGES = ("Patient", "Observation", "Encounter", "DiagnosticReport", "Condition", "Practitioner")
+_OUTAGES += ("later pages", "incomplete", "lookups")
 
 
 def generate(random: Random, seed: int) -> Stage:
@@ -35,15 +36,16 @@ def generate(random: Random, seed: int) -> Stage:
     first = Search("Observation", random.choice([None, "fay"]), shape=(("_count", "1"),), all_pages=False)
     export = Export("listed", _CHARTS[:3], types=("Observation",), method="POST", downloads=False)
     stage.ask(DOCTOR, first, export)
-    for outage in PARTIAL_OUTAGES[seed % 4 :: 4]:
+    for outage in _OUTAGES[seed % 4 :: 4]:
         stage.do(Fail(outage), A_SECOND)
         stage.ask(DOCTOR, NextPage(first), Download(export), *_of_charts(stage), *_of_lists())
         stage.ask(DOCTOR, Export("group", group=group.name, types=("Observation", "Encounter")))
         stage.ask(PROGRAM, Export("system", types=("Observation",)))
         stage.ask(_GLASS, Everything("eva"), Summary("fay"), Search("Observation", "eva", include="encounter"))
         stage.ask(NURSE, queries.Update(stage.all("Observation", "fay")[0]))
-    stage.do(Fail(None), A_SECOND)
-    stage.ask(DOCTOR, Search("Observation", None), Everything("eva"))
+    if seed % 4:  # In the others, these two answers alone would cost a whole second world.
+        stage.do(Fail(None), A_SECOND)
+        stage.ask(DOCTOR, Search("Observation", None), Everything("eva"))
     return stage
 
 

@@ -13,7 +13,7 @@ from tests.privacy.oracle.access import EITHER, NO, YES, Access
 from tests.privacy.oracle.expectations import DUE, OPTIONAL, OR_WARNING, Need, Needs
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.records import OURS, Record
-from tests.privacy.oracle.state import PARTIAL_OUTAGES
+from tests.privacy.oracle.state import FAILING_TYPES, PARTIAL_OUTAGES
 from tests.privacy.oracle.transcript import Exchange
 
 _finding = partial(Finding, "nothing missing")
@@ -37,6 +37,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         yield from _in_doubt(judge, exchange)
         yield from _lists(judge, exchange)
         yield from _summary(judge, exchange)
+        yield from _failing_types(judge, exchange)
 
 
 def _is_emergency(judge: Judge, exchange: Exchange) -> bool:
@@ -49,6 +50,21 @@ def _summary(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     is_due = chart and chart.has_emergency_summary and not _is_excused(judge, exchange, DUE)
     if is_due and all(one.may_open_summary(exchange.ask.caller, chart.id) for one in judge.views(exchange)):
         yield _finding("emergency summary missing", exchange)
+
+
+def _failing_types(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """An emergency is told which type is missing, and that merges may be unknown while Patients cannot be read."""
+    if exchange.status != 200 or not outages.goes_on_without_a_type(exchange):
+        return
+    is_summary = isinstance(exchange.query, queries.Summary)
+    told = exchange.text if is_summary else str(exchange.issues)
+    if "Patient" in exchange.state.outages and "recent merge" not in told:
+        yield _finding("no warning about unknown merges", exchange)
+    wanted = judge.matches(exchange) | judge.included(exchange, exchange.shown)
+    missing = (one for one, need in _visible(judge, exchange, wanted).items() if need is DUE)
+    for kind in {one.type for one in missing if one not in exchange.shown} & exchange.state.outages:
+        if kind in FAILING_TYPES and kind not in told and not is_summary:  # A summary warns in the type's section.
+            yield _finding("missing type not named", exchange, detail=kind)
 
 
 def _lists(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
@@ -88,7 +104,8 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     on_pages = [one for one in exchange.shown if one in matches and _is_match(exchange, one.id)]
     if not any(name in ("_elements", "_summary") for name, _ in getattr(exchange.query, "shape", ())):
         for record, need in _visible(judge, exchange, judge.included(exchange, on_pages)).items():
-            if record not in exchange.shown and not _is_excused(judge, exchange, need):
+            of_type = record if outages.goes_on_without_a_type(exchange) else None
+            if record not in exchange.shown and not _is_excused(judge, exchange, need, of_type):
                 yield _finding("record missing", exchange, record)
 
 
@@ -125,13 +142,20 @@ def _is_excused(judge: Judge, exchange: Exchange, need: Need, record: Record | N
     if need is OPTIONAL or (need is DUE and not outages.may_fail(judge, exchange, record)):
         return need is OPTIONAL
     is_by_id = isinstance(exchange.query, queries.Read | queries.History | queries.Pix)
-    if is_by_id and exchange.state.outages & {*PARTIAL_OUTAGES}:
-        return True  # A record whose labels are unknown must look like one that does not exist.
+    if is_by_id and exchange.state.outages & {*PARTIAL_OUTAGES} and not _is_in_our_chart(exchange, record):
+        return True  # Such a record is found through others, which may have been left out.
+    if exchange.status == 404 and "with 404" in exchange.state.outages and not is_by_id:
+        return getattr(exchange.query, "type", None) in exchange.state.outages  # The server's own answer.
     if isinstance(exchange.query, queries.Open) and exchange.status == 403 and outages.awaits_listing(exchange):
         return True
     is_unfinished = exchange.replies[-1].status == 202 and isinstance(exchange.query, queries.Export)
     has_failed = exchange.status >= (429 if need is DUE else 400) or is_unfinished
     return has_failed or _has_warning(exchange)
+
+
+def _is_in_our_chart(exchange: Exchange, record: Record | None) -> bool:
+    is_own = record is not None and record.chart is not None and record.type not in ("Binary", "Provenance")
+    return is_own and exchange.state.settings.mode == "overlay"
 
 
 def _has_warning(exchange: Exchange) -> bool:
