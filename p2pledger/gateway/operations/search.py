@@ -16,7 +16,7 @@ from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.number_holders import chart_to_search
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
-from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE
+from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE, NO_SERVICE
 from p2pledger.gateway.operations.cursors import CURSOR, Cursors, PageCursor
 from p2pledger.gateway.operations.includes import IncludedRecords
 from p2pledger.gateway.operations.joins import JoinedSearch
@@ -37,6 +37,7 @@ from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.search.type_filters import NOT_FILTERABLE, TYPE_FILTER, type_filters_in
 from p2pledger.gateway.sources.ledger import search_ledger
 from p2pledger.gateway.sources.merged import upstream_source
+from p2pledger.gateway.sources.overlay import MERGE_UNKNOWN
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.health.fhir.directory_types import EQUIPMENT
@@ -314,7 +315,11 @@ class SearchPages(Value, frozen=True):
             return await self._matches(cursor, part)
         # A page link keeps the reader's own filters, so that it names no duplicate and follows a separation.
         parameters, warnings = await self._duplicates.added_to(resource_type, cursor.parameters)
-        return (await self._matches(replace(cursor, parameters=tuple(parameters)), part)).with_warnings(warnings)
+        is_partial = MERGE_UNKNOWN in warnings
+        if is_partial and not cursor.count:
+            raise RequestError(NO_SERVICE, "a count could lack the records of merged charts")
+        page = await self._matches(replace(cursor, parameters=tuple(parameters)), part)
+        return replace_field(page.with_warnings(warnings), may_tell_total=page.may_tell_total and not is_partial)
 
     @property
     def _duplicates(self) -> ListedDuplicates:

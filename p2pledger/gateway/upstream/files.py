@@ -113,7 +113,8 @@ class FileSearch:
 
     async def _in_charts(self, patients: Sequence[str]) -> tuple[list[ExtractedResource], RequestError | None]:
         """Return the records under these ids that point to the file, and the first failure of a search."""
-        offered = OVERLAY.in_front_of(await self.upstream.capabilities())
+        statement = await self.upstream.capabilities()
+        offered, listed = OVERLAY.in_front_of(statement), [*values_at(statement, ["rest", "resource", "type"])]
         kinds = [kind for kind in offered.chart_types if kind not in ("Group", "Provenance")]
         found, failures = list[ExtractedResource](), list[RequestError]()
         waiting = iter([(kind, patient) for patient in patients for kind in kinds])
@@ -124,6 +125,7 @@ class FileSearch:
                     await self._list(kind, patient, found)
                 except RequestError as failure:
                     is_refused = failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM)
+                    is_refused |= failure.fault is NOT_FOUND and kind in listed  # The server does have this type.
                     if is_refused and kind in REPORTS:
                         failures.append(RequestError(_UNCHECKED, f"let the gateway search {kind} by patient"))
                     elif not is_refused and failure.fault is not NOT_FOUND:

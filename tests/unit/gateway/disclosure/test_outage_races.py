@@ -19,7 +19,7 @@ from tests.privacy.harness.play import play
 from tests.privacy.oracle.consents import Consent, Merge, Selection
 from tests.privacy.oracle.queries import History, Read, Search, Summary
 from tests.privacy.oracle.readers import Caller, Employee
-from tests.privacy.oracle.records import OURS, Chart, Record
+from tests.privacy.oracle.records import OURS, Chart, Link, Record
 from tests.privacy.oracle.state import Settings, State
 from tests.privacy.oracle.steps import Ask, Case, Depart, Employ, Fail, Grant, Interrupted, Join, Part, Suspend, Wait
 
@@ -152,6 +152,24 @@ def test_without_the_vault_service_a_chart_is_not_served_by_outdated_merges():
     steps = _SEARCH, merge, *outage, _SEARCH, *outage, Part(1), *outage
     answers = [(one.status, "merged chart may be missing" in one.text) for one in play(Case(start, steps)).exchanges]
     assert answers == [(200, False), (200, True), (200, False), (200, False), (503, False)]
+
+
+def test_without_the_vault_service_a_list_of_named_patients_has_no_total_because_it_may_lack_their_duplicates():
+    start = replace(_WITH_TWIN, settings=Settings("overlay", "basic-normal"))
+    listed = Search("Observation", None, (("patient", "ann,nobody"),))
+    asks = [Ask(_SEARCH.caller, one) for one in (listed, replace(listed, shape=(("_summary", "count"),)))]
+    steps = _SEARCH, *asks, Join(Merge(1, "ann", "twin")), Wait(2), Fail("custodian"), *asks
+    answers = [(one.status, "total" in one.replies[0].documents[0]) for one in play(Case(start, steps)).exchanges[1:]]
+    assert answers == [(200, True), (200, True), (200, False), (503, False)]
+
+
+def test_a_file_is_not_served_while_the_server_answers_404_for_a_type_of_report_that_it_lists():
+    file = Record("Binary", "rec003x", "ann")
+    letter = Record("DocumentReference", "rec004x", "ann", links=(Link("file", file.name),))
+    report = replace(letter, type="DiagnosticReport", id="rec005x", label="PSY")
+    start = replace(_START, records=(*_START.records, file, letter, report))
+    steps = Fail("DiagnosticReport", ("with 404",)), Ask(_SEARCH.caller, Read(file.name))
+    assert play(Case(start, steps)).exchanges[-1].status == 502
 
 
 def test_a_duplicates_restriction_binds_only_its_own_reader_at_a_gateway_without_a_copy():
