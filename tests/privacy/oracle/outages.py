@@ -162,6 +162,8 @@ def _is_in_recent_chart(judge: Judge, exchange: Exchange, record: Record | None)
             is_covered &= state.settings.leases == "none"  # A search under a lease fetches fewer names than a read.
         else:
             is_covered = query == one.ask.query
+        since = {x for then in judge.transcript.states_between(one.end_s, exchange.end_s) for x in then.merges}
+        is_covered &= not any(x.other(chart) for x in since - {*state.merges})  # A merge has been undone.
         now = _without_new_merges(state, one.state) if record and record.chart == chart else state
         if is_covered and _about(one.state, chart, ask.caller) == _about(now, chart, ask.caller):
             return True

@@ -66,6 +66,8 @@ def _merges(stage: Stage) -> list[Callable[[], object]]:
     stage.grant(_twin("objecting"), "objection", purposes=("TREAT",))
     stage.grant(_twin("excluding"), excludes=Selection("person", DOCTOR.subject))
     stage.grant(_twin("linked"), "block", DOCTOR.subject, ())
+    stage.do(Join(mistake := merge("separated")), Part(mistake.number), A_SECOND)
+    stage.ask(DOCTOR, _results("separated"), _results(_twin("separated")))  # Now each chart knows the other's id.
     earlier = [merge(one) for one in ("separated", "widened")]
     later = [merge(one) for one in ("merged", "merged-unseen", "objecting", "excluding")]
     later += [merge("linked", stage.random.choice(["links", "duplicate's link"]))]
