@@ -120,11 +120,7 @@ def _may_not_know(judge: Judge, exchange: Exchange, chart: str) -> bool:
 
 def _list(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     caller, state, total = exchange.ask.caller, exchange.state, exchange.replies[0].documents[0].get("total")
-    due = _due(judge, exchange)
-    if "custodian" in state.outages and "merged chart may be missing" in exchange.text:  # As in a search of one chart.
-        named = {chart for some in _named(exchange.query) for chart in some}
-        due = {one for one in due if not named or named.intersection(one.members or [one.chart])}
-    if total is not None and state.outages.isdisjoint(PARTIAL_OUTAGES) and total < len(due):
+    if total is not None and state.outages.isdisjoint(PARTIAL_OUTAGES) and total < len(_due(judge, exchange)):
         yield Finding("nothing missing", "an incomplete list has a total", exchange)
     matches = [one for one in judge.matches(exchange) if one.chart]
     if caller.purpose == "ETREAT" and matches and "Purpose-Of-Use: TREAT" not in exchange.text:
