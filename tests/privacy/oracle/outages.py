@@ -85,7 +85,7 @@ def goes_on_without_a_type(exchange: Exchange) -> bool:
 def _is_about_one_record(exchange: Exchange) -> bool:
     """Return whether this reads or files a result on the FHIR server, which names its patient itself."""
     query, state = exchange.ask.query, exchange.state
-    if isinstance(query, queries.Create):
+    if isinstance(query, queries.Create | queries.Message):
         record = query.record
     else:
         record = state.current.get(query.name) if isinstance(query, queries.Read) else None
@@ -143,7 +143,7 @@ def _waits_for_chain(judge: Judge, exchange: Exchange) -> bool:
 def _is_in_recent_chart(judge: Judge, exchange: Exchange, record: Record | None) -> bool:
     """Without the vault service, clinical staff can go on in a chart that they have searched and that has not changed.
 
-    They can repeat the search, read what it has shown, and file a result.
+    They can repeat the search, read what it has shown, and file a result. A source can do that by a condition too.
     """
     state, ask, query = exchange.state, exchange.ask, exchange.ask.query
     is_clinical = ask.caller.subject in state.staff and state.staff[ask.caller.subject].role in CLINICAL_ROLES
@@ -157,6 +157,9 @@ def _is_in_recent_chart(judge: Judge, exchange: Exchange, record: Record | None)
             continue
         if isinstance(query, queries.Create):
             is_covered = _is_about_one_record(exchange) and query.record.chart == chart and not query.record.links
+        elif isinstance(query, queries.Message):
+            is_covered = _is_about_one_record(exchange) and query.record.chart == chart and not query.beside
+            is_covered &= query.action == "c" and judge.views(exchange)[-1].is_source(ask.caller)
         elif isinstance(query, queries.Read):
             is_covered = _is_about_one_record(exchange) and record in one.shown and record.chart == chart
             is_covered &= state.settings.leases == "none"  # A search under a lease fetches fewer names than a read.

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
-from itertools import product
+from itertools import cycle, product
 from random import Random
 
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
@@ -136,12 +136,13 @@ def _aimed_searches(stage: Stage) -> list[Search]:
 
 
 def _named_lists(random: Random) -> Iterator[Search]:
-    """Name one half of a merged pair in each way, beside open and closed charts."""
+    """Name one half of a merged pair in each way, beside open and closed charts. Some lists take several pages."""
+    shapes = cycle([(("_count", "1"),), (), (("_count", "1"), ("_sort", "-date")), _COUNT])
     for name, prefix in product(PATIENT_FILTERS, ("", "Patient/")):
         if prefix or name != "actor":
             patients = random.sample([random.choice(["ida", "kim"]), "eva", "jan", "bed-a"], 4)
             kind = "Appointment" if name == "actor" else random.choice(["Encounter", "Observation"])
-            yield Search(kind, None, ((name, ",".join(prefix + one for one in patients)),))
+            yield Search(kind, None, ((name, ",".join(prefix + one for one in patients)),), shape=next(shapes))
 
 
 def _other_readers(stage: Stage) -> None:

@@ -4,9 +4,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 
-from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
+from tests.privacy.generators.scenes.messages import by_patient_number, numbered
+from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, PROGRAM, Stage, settings_for
 from tests.privacy.oracle.consents import Merge, Selection
-from tests.privacy.oracle.queries import Create, Read, Search
+from tests.privacy.oracle.queries import Create, Message, Read, Search
 from tests.privacy.oracle.readers import Employee
 from tests.privacy.oracle.steps import Employ, Fail, Join, Part, Relabel, Revoke, Wait
 
@@ -26,7 +27,7 @@ _SINGLES = ("person", "visit", "record", "year", "revoked", "relabelled", "role"
 
 def generate(random: Random, seed: int) -> Stage:
     duplicates = [_twin(one) for one in _PAIRS]
-    settings = settings_for(random, has_spool=True, leases=("none", "trusting", "asking")[seed % 3])
+    settings = settings_for(random, has_spool=True, has_source=True, leases=("none", "trusting", "asking")[seed % 3])
     stage = Stage(random, settings, [*_PAIRS, *duplicates, *_SINGLES, "widened-third"])
     for chart in (one.id for one in stage.start.charts):
         if chart in _SINGLES:
@@ -38,6 +39,7 @@ def generate(random: Random, seed: int) -> Stage:
     stage.do(A_SECOND)
     stage.ask(DOCTOR, *map(_results, opened))
     stage.ask(NURSE, _results("role"))
+    stage.ask(PROGRAM, _results("unchanged"))
     failures = _OUTAGES[seed % 4]
     stage.do(*(one for one in failures if one.outage in _CHANGES_DURING))
     for change in changes:
@@ -94,6 +96,15 @@ def _choices(stage: Stage) -> list[Callable[[], object]]:
     ]
 
 
+def _filings(stage: Stage) -> list[Message]:
+    """Return each way to file a new result in a recent chart."""
+    new = stage.new("Observation", "unchanged")
+    post = Message("POST", new.type, new, "c")
+    ways = [post, replace(post, headers=(("if-none-exist", numbered(new)),))]
+    ways.append(replace(post, method="PUT", target=f"{new.type}?{numbered(new)}"))
+    return [*ways, *map(by_patient_number, ways)]
+
+
 def _ask_all(stage: Stage) -> None:
     for chart in (*_PAIRS, *_SINGLES):
         stage.ask(DOCTOR, _results(chart))
@@ -109,5 +120,6 @@ def _ask_all(stage: Stage) -> None:
         stage.ask(DOCTOR, Search("Observation", None, (("patient", charts),), shape=shape))
     stage.ask(DOCTOR, Search("Encounter", None))
     stage.ask(DOCTOR, Read(stage.all("Observation", "unchanged")[0].name), Create(stage.new("Observation", "role")))
+    stage.ask(PROGRAM, *_filings(stage))
     stage.ask(NURSE, _results("role"))
     stage.ask(_GLASS, _results("objecting"), _results("merged"))
