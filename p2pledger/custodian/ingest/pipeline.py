@@ -79,7 +79,7 @@ class IngestRun:
             async with locked_charts(self._locks, ledger, [patient.pid]) as merged:
                 self._labeller = replace(self._labeller, merged=merged)
                 standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
-                corrections = Corrections(self._vault, patient.pid, self._origin, standing)
+                corrections = Corrections(self._vault, patient.pid, replace(self._origin, merged=merged), standing)
                 parts, sealed = corrections.in_parts(charts.parts(name)), partial(_from, progress, done, total)
                 while (part := await trio.to_thread.run_sync(next, parts, None)) is not None:
                     await trio.to_thread.run_sync(self.survey.add, part.items, name)

@@ -32,6 +32,7 @@ from tests.unit.gateway.place import Place, place_in
 from tests.unit.gateway.vaults import VaultPlace, vault_place
 from tests.unit.gateway.writes.test_feeds import program
 from tests.unit.gateway.writes.test_overlay_write import FIRST, send
+from tests.unit.gateway.writes.test_refiled_visits import OF_THE_DUPLICATE, visit
 
 pytestmark = pytest.mark.slow
 Ask = Callable[..., Awaitable[httpx2.Response]]
@@ -197,6 +198,19 @@ async def test_by_an_ingest(tmp_path: Path, excluded: str) -> None:
         answer = await place.ask("GET", "Observation?patient=ann")
         assert shown(answer) == {"open"} and (IN_DOUBT in answer.text) == ("/" in excluded)
         assert lines[1] in (vault.open_entry(*one) for one in last_versions(vault.chart(PID)))
+
+
+async def test_an_ingest_keeps_the_label_of_a_duplicates_visit_that_is_filed_again(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(record("Flag/first"))
+        await admit(place, tmp_path, "twin", OF_THE_DUPLICATE)
+        await place.hospital.dispatcher.patients.decide(*PIDS.values(), is_merged=True)
+        visits = [visit(one) | {"id": f"new-{one}"} for one in ("labelled", "ordinary")]
+        (charts := Charts()).read_data("\n".join(map(json.dumps, visits)).encode(), "export")
+        run = IngestRun(charts, await _context(place), place.hospital.ward.vault)
+        await run.take(place.hospital.ledger, {"ann": _ANN})
+        answers = [await place.ask("GET", f"Encounter/{one['id']}?patient=ann") for one in visits]
+        assert [one.status_code for one in answers] == [404, 200]
 
 
 @pytest.mark.parametrize("excluded", ["Encounter/old", "Practitioner/klein", "2019"])
