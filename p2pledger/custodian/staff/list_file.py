@@ -44,6 +44,7 @@ _TEXT, _RULES, _UNUSABLE_SINCE = b"text", b"rules", b"unusable since"
 """The rows: the list in UTF-8, staff.toml, and a time in decimal milliseconds that is empty while both are usable."""
 _READ_AT = b"read at"
 """The row that says when the saved list was read, in decimal nanoseconds."""
+_ROWS = _TEXT, _RULES, _UNUSABLE_SINCE, _READ_AT
 _LIST_FILE = "staff.csv"
 """The name of the list among the shared files, whatever `vault.staff` calls it on one machine."""
 _PROBLEMS_SHOWN = 5
@@ -105,15 +106,19 @@ class _UnsavedList:
     rules: bytes
     read_ns: int
     seen: Mapping[bytes, bytes]
-    """The two times that the database had when the list was read."""
+    """The rows that the database had when the list was read."""
 
-    def save(self, rows: Rows) -> None:
-        """Store the list unless a newer one was stored meanwhile, and leave the start of a later failure alone."""
-        times = rows.get_many(TABLE, (_READ_AT, _UNUSABLE_SINCE))
-        changed = {name: value for name, value in times.items() if value != self.seen.get(name)}
-        if int(changed.get(_READ_AT, 0)) <= self.read_ns:
+    def save(self, rows: Rows) -> bool:
+        """Store the list and return True, unless a newer one was stored meanwhile. A later failure keeps its start."""
+        changed = {name: value for name, value in rows.get_many(TABLE, _ROWS).items() if value != self.seen.get(name)}
+        if _READ_AT in changed:
+            is_outdated = int(changed[_READ_AT]) > self.read_ns
+        else:  # Release 0.4.0 writes no time, but only saves a list that it has just read.
+            is_outdated = _TEXT in changed or _RULES in changed
+        if not is_outdated:
             read_at, since = str(self.read_ns).encode(), changed.get(_UNUSABLE_SINCE, b"")
             rows.put(TABLE, {_TEXT: self.text, _RULES: self.rules, _READ_AT: read_at, _UNUSABLE_SINCE: since})
+        return not is_outdated
 
 
 class StaffListReader:
@@ -150,8 +155,7 @@ class StaffListReader:
                 raise InvalidInput(listed.unusable)
             if files != self._last and not tables.is_on_copy:
                 text = b"" if files.data is None else _text(files.data, str(path)).encode()
-                seen = tables.get_many(TABLE, (_READ_AT, _UNUSABLE_SINCE))
-                self._unsaved = _UnsavedList(text, files.rules, time.time_ns(), seen)
+                self._unsaved = _UnsavedList(text, files.rules, time.time_ns(), tables.get_many(TABLE, _ROWS))
                 self._last, self._reported = files, None
                 self.try_saving(tables)
                 _report(listed)
@@ -228,8 +232,8 @@ class StaffListReader:
     def _save(self, tables: Tables) -> None:
         with tables.transaction() as rows:
             unsaved = self._unsaved  # Read it only now, so that a write which has waited stores no older list.
-            if unsaved is not None:
-                unsaved.save(rows)
+            if unsaved is not None and not unsaved.save(rows):
+                self._last = None  # The other machine's clock may be ahead, so save the file again at its next use.
         if self._unsaved is unsaved:
             self._unsaved = None
 

@@ -315,6 +315,24 @@ def test_a_list_that_is_saved_late_replaces_only_an_older_one(tmp_path: Path, ta
         assert [reader.employee(path, tables, name, NOW_MS) for name in ("anna", "bea")] == [NURSE, None]
 
 
+def test_a_list_that_is_saved_late_does_not_replace_one_of_release_0_4_0(tmp_path: Path, tables: Tables) -> None:
+    path = tmp_path / "staff.csv"
+    reader = read_while_unwritable(path, tables, "anna", "bea")
+    tables.put(TABLE, {b"text": b"subject,role,until\nanna,nurse,\n", b"rules": b"", b"unusable since": b""})
+    path.write_text("")
+    assert [reader.employee(path, tables, name, NOW_MS) for name in ("anna", "bea")] == [NURSE, None]
+
+
+def test_a_list_that_loses_to_a_fast_clock_is_saved_at_its_next_use(tmp_path: Path, tables: Tables) -> None:
+    path = tmp_path / "staff.csv"
+    reader = read_while_unwritable(path, tables, "anna")
+    tables.put(TABLE, {b"text": b"subject,role,until\nanna,nurse,\nbea,nurse,\n", b"read at": b"9" * 20})
+    reader.try_saving(tables)
+    reader.current(path, tables)
+    path.write_text("")
+    assert [reader.employee(path, tables, name, NOW_MS) for name in ("anna", "bea")] == [NURSE, None]
+
+
 def test_a_list_that_is_saved_late_does_not_prolong_the_three_days(tmp_path: Path, tables: Tables) -> None:
     path = tmp_path / "staff.csv"
     vault_service, staff_server = (read_while_unwritable(path, tables, "anna") for _ in range(2))
