@@ -25,6 +25,7 @@ from tests.privacy.oracle.records import CHART_NUMBERS, NUMBERS, Link, Record
 from tests.privacy.oracle.steps import Join
 
 _PSY, _ETH = '"PSY"', '"ETH"'
+_NORMAL = [{"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "N"}]
 
 
 class Filings:
@@ -133,6 +134,9 @@ class Filings:
         for kind in ("transaction", "batch"):
             bundle = json.dumps({"type": kind, "meta": {"security": label}})
             yield post(self._new(), bundle=bundle, keeps=(_PSY,), beside=self._new(), is_last=True)
+        for own in (_NORMAL, [label[0] | {"code": "ETH"}]):  # A label of its own does not replace the Bundle's.
+            edits, kept = json.dumps({"meta": {"security": own}}), (_PSY, f'"{own[0]["code"]}"')
+            yield post(self._new(), edits=edits, bundle=bundle, keeps=kept, beside=self._new(), is_last=True)
         for more in ({}, {"beside": self._new(), "is_last": True}):
             edits = json.dumps({"meta": {"security": unknown}})
             yield post(self._new(), edits=edits, keeps=('"X9"',), warns=True, **more)
