@@ -63,7 +63,7 @@ def configure_logs(level: Level, form: Literal["json", "console"], stream: TextI
         ],
         wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),
         logger_factory=structlog.PrintLoggerFactory(stream or sys.stderr),
-        cache_logger_on_first_use=stream is None,
+        cache_logger_on_first_use=False,  # A cached logger would ignore every later configuration.
     )
 
 

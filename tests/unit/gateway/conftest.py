@@ -16,7 +16,6 @@ def plain_tracebacks() -> Iterator[None]:
     before = structlog.get_config()["processors"]
     processors = before[:]
     if isinstance(before[-1], structlog.dev.ConsoleRenderer):
-        # Change the list in place, because loggers that are already cached hold this very list.
         before[-1] = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback)
     yield
     before[:] = processors

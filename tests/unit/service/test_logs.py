@@ -18,8 +18,7 @@ PERSONAL = ["Fidel Bins", "1971-03-02", "999-12-3456", "fidel@example.org", "pea
 def stream():
     stream = io.StringIO()
     configure_logs("info", "json", stream)
-    yield stream
-    structlog.reset_defaults()
+    return stream
 
 
 def lines(stream):
@@ -53,6 +52,15 @@ def test_the_level_changes_for_loggers_that_are_in_use(stream):
         logs.set_log_level(level)
         log.debug("vote_counted")
         assert len(lines(stream)) == count
+
+
+def test_a_logger_that_is_in_use_follows_a_new_configuration():
+    log, stream = structlog.get_logger(), io.StringIO()
+    configure_logs("info", "json")
+    log.info("node_started")
+    configure_logs("info", "json", stream)
+    log.info("node_stopped")
+    assert [line["event"] for line in lines(stream)] == ["node_stopped"]
 
 
 def test_what_repeats_is_counted_instead():
