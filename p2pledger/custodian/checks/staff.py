@@ -8,7 +8,8 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.backup.restore_comparison import is_uncompared, restores_of
 from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.service.database import custodian_of, office_location, open_tables
-from p2pledger.custodian.staff.list_file import TABLE, describe_problems, read_staff_file
+from p2pledger.custodian.staff.last_usable import TABLE
+from p2pledger.custodian.staff.list_file import describe_problems, read_staff_file
 from p2pledger.custodian.staff.pushed import TOKENS_SUBJECT, has_token
 from p2pledger.home.home import Home
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError

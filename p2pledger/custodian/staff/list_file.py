@@ -1,18 +1,17 @@
 """Read the staff list from its file, add the users that were pushed over SCIM, and bridge a failed export.
 
 Another system rewrites the file, so a failed export must not lock a whole hospital out. But the file cannot remove
-anybody while it is unusable, so the last usable list counts for only three days, which covers a weekend. The copy is
-kept in the encrypted database, where it survives a restart.
+anybody while it is unusable, so the last usable list counts for only three days, which covers a weekend.
+`last_usable.py` keeps that list across restarts.
 
 The file decides about everybody who has a row in it, and SCIM about everybody else. A user whom the provider has
 deactivated has no access, whatever the file says.
 """
 
 import time
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import lru_cache
 from pathlib import Path
 from threading import RLock
 from typing import get_args
@@ -20,15 +19,15 @@ from typing import get_args
 import structlog
 import trio
 
-from p2pledger.custodian.access_log.spool import is_written_soon
-from p2pledger.custodian.service.database import Rows, Tables
+from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.staff.account_rows import REVISION
 from p2pledger.custodian.staff.accounts import StaffAccounts
+from p2pledger.custodian.staff.last_usable import RULES, STAMP, TABLE, TEXT, UNUSABLE_SINCE, LastUsableList, ListRows
 from p2pledger.custodian.staff.list_rows import folded_subject
 from p2pledger.custodian.staff.list_rules import RULES_FILE, read_rules
 from p2pledger.custodian.staff.pushed import PushedStaff, PushedStore
 from p2pledger.custodian.staff.staff_list import GATEWAY, ListedPerson, StaffList, examine_staff, list_of
-from p2pledger.custodian.two_machines.operator_files import FileGroup, OperatorFiles, read_file
+from p2pledger.custodian.two_machines.operator_files import Edition, FileGroup, OperatorFiles, read_file
 from p2pledger.health.vocabulary import Role
 from p2pledger.home.config import CONFIG_BYTES_MAX
 from p2pledger.home.home import Home
@@ -39,12 +38,6 @@ from p2pledger.primitives.text import DESPITE_DAMAGE, text_of
 LIST_BYTES_MAX = 64 * 1024 * 1024
 FALLBACK_MS = 3 * 24 * 3600 * 1000
 PUSH_POLL_S = 2.0
-TABLE = "last usable staff list"
-_TEXT, _RULES, _UNUSABLE_SINCE = b"text", b"rules", b"unusable since"
-"""The rows: the list in UTF-8, staff.toml, and a time in decimal milliseconds that is empty while both are usable."""
-_READ_AT = b"read at"
-"""The row that says when the saved list was read, in decimal nanoseconds."""
-_ROWS = _TEXT, _RULES, _UNUSABLE_SINCE, _READ_AT
 _LIST_FILE = "staff.csv"
 """The name of the list among the shared files, whatever `vault.staff` calls it on one machine."""
 _PROBLEMS_SHOWN = 5
@@ -60,6 +53,8 @@ class StaffFiles:
     data: bytes | None
     """None if the list does not exist, or if SCIM has replaced it."""
     rules: bytes
+    edition: int | None = None
+    """The number of the copies that all machines share, if they do."""
 
     @staticmethod
     def read(path: Path) -> "StaffFiles":
@@ -68,10 +63,11 @@ class StaffFiles:
         return StaffFiles(None if _rules(rules).scim.replaces_file else read_file(path, LIST_BYTES_MAX), rules)
 
     @staticmethod
-    def of(contents: Mapping[str, bytes]) -> "StaffFiles":
+    def of(shared: Edition) -> "StaffFiles":
         """Take both from the copies that all machines share. Raises InvalidInput."""
-        rules = contents.get(RULES_FILE, b"")
-        return StaffFiles(None if _rules(rules).scim.replaces_file else contents.get(_LIST_FILE), rules)
+        rules = shared.contents.get(RULES_FILE, b"")
+        data = None if _rules(rules).scim.replaces_file else shared.contents.get(_LIST_FILE)
+        return StaffFiles(data, rules, shared.number)
 
     def examine(self, path: Path) -> StaffList:
         """Parse the list, even if it is `unusable`. Raise InvalidInput if it is missing or is not a list at all."""
@@ -98,27 +94,11 @@ def _text(data: bytes, source: str) -> str:
     return text_of(data, source, LIST_BYTES_MAX, DESPITE_DAMAGE)
 
 
-@dataclass(frozen=True, slots=True)
-class _UnsavedList:
-    """A usable list that waits for the database, while other processes may save theirs or find the file unusable."""
-
-    text: bytes
-    rules: bytes
-    read_ns: int
-    seen: Mapping[bytes, bytes]
-    """The rows that the database had when the list was read."""
-
-    def save(self, rows: Rows) -> bool:
-        """Store the list and return True, unless a newer one was stored meanwhile. A later failure keeps its start."""
-        changed = {name: value for name, value in rows.get_many(TABLE, _ROWS).items() if value != self.seen.get(name)}
-        if _READ_AT in changed:
-            is_outdated = int(changed[_READ_AT]) > self.read_ns
-        else:  # Release 0.4.0 writes no time, but only saves a list that it has just read.
-            is_outdated = _TEXT in changed or _RULES in changed
-        if not is_outdated:
-            read_at, since = str(self.read_ns).encode(), changed.get(_UNUSABLE_SINCE, b"")
-            rows.put(TABLE, {_TEXT: self.text, _RULES: self.rules, _READ_AT: read_at, _UNUSABLE_SINCE: since})
-        return not is_outdated
+def _rows_of(files: StaffFiles) -> ListRows:
+    """Return usable files as the last usable list. Machines order lists by edition, because their clocks may differ."""
+    text = b"" if files.data is None else _text(files.data, _LIST_FILE).encode()
+    stamp = time.time_ns() if files.edition is None else files.edition * 1_000_000
+    return {TEXT: text, RULES: files.rules, STAMP: str(stamp).encode(), UNUSABLE_SINCE: b""}
 
 
 class StaffListReader:
@@ -127,8 +107,7 @@ class StaffListReader:
     def __init__(self) -> None:
         self._last: StaffFiles | None = None
         """The files as they were last read, if they were usable."""
-        self._unsaved: _UnsavedList | None = None
-        """The last usable list, until the database has accepted it."""
+        self._last_usable = LastUsableList()
         self._reported: str | None = None
         self._pushed, self._lock = PushedStore(), RLock()
         self._awaited = b""
@@ -143,28 +122,31 @@ class StaffListReader:
         return known[2]
 
     def _read(self, path: Path, tables: Tables) -> StaffFiles:
-        contents = self._files(path, tables).read()
-        return StaffFiles.read(path) if contents is None else StaffFiles.of(contents)
+        shared = self._files(path, tables).edition()
+        return StaffFiles.read(path) if shared is None else StaffFiles.of(shared)
 
     def current(self, path: Path, tables: Tables) -> StaffList:
         """Return the staff list as it is now. Raise InvalidInput if it is unusable."""
         with self._lock:
             files = self._read(path, tables)
-            listed = self._listed(files, path, tables)
-            if listed.unusable:
-                raise InvalidInput(listed.unusable)
-            if files != self._last and not tables.is_on_copy:
-                text = b"" if files.data is None else _text(files.data, str(path)).encode()
-                self._unsaved = _UnsavedList(text, files.rules, time.time_ns(), tables.get_many(TABLE, _ROWS))
+            listed = self._usable_in(files, path, tables)
+            if files != self._last:
+                # Read again after `seen`, or we could replace a newer list that another process has just saved.
+                seen, files = self._last_usable.rows(tables), self._read(path, tables)
+                listed = self._usable_in(files, path, tables)
                 self._last, self._reported = files, None
-                self.try_saving(tables)
+                self._last_usable.replace(tables, seen, _rows_of(files))
                 _report(listed)
             return self._with_pushed(listed, files.rules, self.pushed(tables))
 
     def try_saving(self, tables: Tables) -> None:
-        """Save the last usable list if that is still due. A database that takes no writes must not lock staff out."""
-        if self._unsaved is not None and not is_written_soon(partial(self._save, tables)):
-            log.warning("staff_list_not_saved", reason="the vault service's database accepts no writes")
+        """Save the last usable list if that is still due. If it is not our list, the file's next use replaces it."""
+        self._last_usable.try_saving(tables)
+        with self._lock:
+            if self._last is not None:
+                ours, kept = _rows_of(self._last), self._last_usable.rows(tables)
+                if any(kept.get(name) != ours[name] for name in (TEXT, RULES, UNUSABLE_SINCE)):
+                    self._last = None
 
     def examine(self, path: Path, tables: Tables) -> StaffList:
         """Return the staff list for a report, even if it is `unusable`. Raise InvalidInput if it is not a list."""
@@ -225,34 +207,32 @@ class StaffListReader:
 
     def _listed(self, files: StaffFiles, path: Path, tables: Tables) -> StaffList:
         # An organisation that has never had a file needs none. But a file that vanishes is a failed export.
-        if files.data is None and self.pushed(tables).entries and not tables.get(TABLE, _TEXT):
+        if files.data is None and self.pushed(tables).entries and not self._last_usable.rows(tables).get(TEXT):
             return _NOBODY
         return files.examine(path)
 
-    def _save(self, tables: Tables) -> None:
-        with tables.transaction() as rows:
-            unsaved = self._unsaved  # Read it only now, so that a write which has waited stores no older list.
-            if unsaved is not None and not unsaved.save(rows):
-                self._last = None  # The other machine's clock may be ahead, so save the file again at its next use.
-        if self._unsaved is unsaved:
-            self._unsaved = None
+    def _usable_in(self, files: StaffFiles, path: Path, tables: Tables) -> StaffList:
+        listed = self._listed(files, path, tables)
+        if listed.unusable:
+            raise InvalidInput(listed.unusable)
+        return listed
 
     def _fallback(self, tables: Tables, now_ms: int) -> StaffList | None:
-        if self._unsaved is not None:  # The saved list may still have somebody who has left.
-            self._save(tables)
-        since = tables.get(TABLE, _UNUSABLE_SINCE)
-        if not since and not tables.is_on_copy:
-            tables.put(TABLE, {_UNUSABLE_SINCE: str(now_ms).encode()})
-        return None if since and now_ms - int(since) >= FALLBACK_MS else self.last_usable(tables)
+        rows = self._last_usable.rows(tables)
+        if not (since := rows.get(UNUSABLE_SINCE)):
+            self._last_usable.replace(tables, rows, {**rows, UNUSABLE_SINCE: str(now_ms).encode()})
+        return None if since and now_ms - int(since) >= FALLBACK_MS else self._list_in(rows, tables)
 
     def last_usable(self, tables: Tables) -> StaffList | None:
         """Return the list that the database has saved, however old it is, or None if there is none."""
-        rows = tables.get_many(TABLE, (_TEXT, _RULES))
-        if _TEXT not in rows:
+        return self._list_in(tables.get_many(TABLE, (TEXT, RULES)), tables)
+
+    def _list_in(self, rows: ListRows, tables: Tables) -> StaffList | None:
+        if TEXT not in rows:
             return None
-        rules = rows.get(_RULES, b"")
+        rules = rows.get(RULES, b"")
         with suppress(InvalidInput):  # An earlier release may have saved a list that this one does not understand.
-            listed = _parsed(rows[_TEXT], rules, _LIST_FILE) if rows[_TEXT] else _NOBODY
+            listed = _parsed(rows[TEXT], rules, _LIST_FILE) if rows[TEXT] else _NOBODY
             return None if listed.unusable else self._with_pushed(listed, rules, self.pushed(tables))
         return None
 

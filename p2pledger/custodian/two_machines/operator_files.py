@@ -46,6 +46,15 @@ _Versions = tuple[tuple[str, Version], ...]
 
 
 @dataclass(frozen=True, slots=True)
+class Edition:
+    """The copies of a group's files that were in force together."""
+
+    contents: dict[str, bytes]
+    number: int
+    """The sum of their `edited_ms`. It grows with every edit, whatever the machines' clocks say."""
+
+
+@dataclass(frozen=True, slots=True)
 class FileGroup:
     """Files that are used together."""
 
@@ -117,11 +126,15 @@ class OperatorFiles:
 
     def read(self) -> dict[str, bytes] | None:
         """Like `in_force`, but return the content of each file that exists."""
+        return None if (edition := self.edition()) is None else edition.contents
+
+    def edition(self) -> Edition | None:
+        """Like `read`, but also return the number that orders this state of the files among the others."""
         for _ in range(_TRIES):
             if (versions := self.in_force()) is None:
                 return None
             if (found := self.contents(versions)) is not None:
-                return found
+                return Edition(found, sum(one.edited_ms for one in versions.values()))
         raise Unavailable(f"the {self._group.name} keeps changing; try again")
 
     def contents(self, versions: Mapping[str, Version]) -> dict[str, bytes] | None:

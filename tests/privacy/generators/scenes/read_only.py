@@ -32,7 +32,8 @@ def generate(random: Random, seed: int) -> Stage:
     stage.do(Suspend(staff[0]), Depart(staff[1]), Employ(staff[2], Employee("researcher")))
     further = ("quorum", "all nodes", "database", "node")[seed % 4]
     restart = Restart(services=("gateway", "custodian")[: 1 + seed % 2])
-    for changes in ([], [Fail(_READ_ONLY, (further,))], [Fail(_READ_ONLY), restart], [Fail(None)]):
+    broken_export = [Fail(_READ_ONLY, ("staff export",)), restart]
+    for changes in ([], [Fail(_READ_ONLY, (further,))], [Fail(_READ_ONLY), restart], broken_export, [Fail(None)]):
         stage.do(*changes, Wait(random.choice([5, 70])))
         _ask_all(stage)
     return stage

@@ -2,7 +2,8 @@
 
 import json
 import sqlite3
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -12,12 +13,14 @@ import pytest
 from p2pledger.custodian.access_log import spool
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.staff import list_file as staff_file
-from p2pledger.custodian.staff.list_file import FALLBACK_MS, TABLE, StaffListReader
+from p2pledger.custodian.staff.last_usable import TABLE
+from p2pledger.custodian.staff.list_file import FALLBACK_MS, StaffListReader
 from p2pledger.custodian.staff.list_report import report_on
 from p2pledger.custodian.staff.list_rules import read_rules
 from p2pledger.custodian.staff.staff_list import ListedPerson, read_staff
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.service.database.errors import DatabaseError
+from p2pledger.service.database.store import Store
 from p2pledger.wallet.keyring import Custodian
 
 DAY_MS = 24 * 3_600_000
@@ -294,12 +297,20 @@ def test_a_new_list_counts_while_it_cannot_be_saved_and_is_the_fallback_later(
     assert [reader.employee(path, tables, name, NOW_MS) for name in ("anna", "bea")] == [NURSE, None]
 
 
+@contextmanager
+def refusing_writes(*stores: Store) -> Iterator[None]:
+    with ExitStack() as stack:
+        for store in stores:
+            stack.enter_context(patch.object(store, "transaction", side_effect=DatabaseError("the disk is full")))
+        yield
+
+
 def read_while_unwritable(path: Path, tables: Tables, *names: str) -> StaffListReader:
     """Return a process's reader that has read a new list of these nurses, and could not save it."""
     path.write_text("subject,role,until\n" + "".join(f"{name},nurse,\n" for name in names))
     reader = StaffListReader()
     tables.check()
-    with patch.object(tables, "transaction", side_effect=DatabaseError("the disk is full")):
+    with refusing_writes(tables):
         reader.current(path, tables)
     return reader
 
@@ -348,6 +359,103 @@ def test_a_usable_list_ends_a_failed_export_although_it_is_saved_late(tmp_path: 
     reader = read_while_unwritable(path, tables, "anna")
     path.write_text("")
     assert reader.employee(path, tables, "anna", NOW_MS) == NURSE
+
+
+def nurses(reader: StaffListReader, path: Path, tables: Tables, now_ms: int = NOW_MS) -> list[str]:
+    return [name for name in ("anna", "bea") if reader.employee(path, tables, name, now_ms)]
+
+
+@pytest.fixture
+def path(tmp_path: Path, tables: Tables) -> Path:
+    """Return the path of a list with Anna and Bea, which the database has saved."""
+    (path := tmp_path / "staff.csv").write_text("subject,role,until\nanna,nurse,\nbea,nurse,\n")
+    StaffListReader().current(path, tables)
+    return path
+
+
+def test_a_list_that_the_database_refused_is_the_fallback_after_a_restart(path: Path, tables: Tables) -> None:
+    read_while_unwritable(path, tables, "anna")
+    path.write_text("")
+    with refusing_writes(tables):
+        assert nurses(StaffListReader(), path, tables) == ["anna"]
+    assert nurses(StaffListReader(), path, tables) == ["anna"]
+    StaffListReader().try_saving(tables)
+    assert [*StaffListReader().last_usable(tables).contracts] == ["anna"]
+    assert tables.local.count(TABLE) == 0
+
+
+@pytest.mark.parametrize("has_new_list", [True, False])
+def test_a_failed_export_waits_only_once_for_a_locked_database(
+    path: Path, tables: Tables, monkeypatch: pytest.MonkeyPatch, has_new_list: bool
+) -> None:
+    reader = read_while_unwritable(path, tables, "anna") if has_new_list else StaffListReader()
+    path.write_text("")
+    monkeypatch.setattr(spool, "WAIT_S", 0.01)
+    with (
+        closing(sqlite3.connect(tables.location.file)) as locker,
+        patch.object(tables, "transaction", wraps=tables.transaction) as writes,
+    ):
+        locker.execute("BEGIN IMMEDIATE")
+        for one in (reader, reader, StaffListReader()):
+            assert nurses(one, path, tables) == (["anna"] if has_new_list else ["anna", "bea"])
+        assert writes.call_count <= 1
+
+
+def test_the_three_days_run_while_the_database_takes_no_writes(path: Path, tables: Tables) -> None:
+    path.write_text("")
+    with refusing_writes(tables):
+        for now_ms in (NOW_MS, NOW_MS + FALLBACK_MS - 1):
+            assert nurses(StaffListReader(), path, tables, now_ms) == ["anna", "bea"]
+        with pytest.raises(Unavailable, match="unusable"):
+            nurses(StaffListReader(), path, tables, NOW_MS + FALLBACK_MS)
+    StaffListReader().try_saving(tables)
+    with pytest.raises(Unavailable, match="unusable"):
+        nurses(StaffListReader(), path, tables, NOW_MS + FALLBACK_MS)
+
+
+def test_an_export_that_works_again_ends_a_failure_that_the_database_never_saw(path: Path, tables: Tables) -> None:
+    reader, text = StaffListReader(), path.read_text()
+    with refusing_writes(tables):
+        for content in ("", text):
+            path.write_text(content)
+            nurses(reader, path, tables)
+    reader.try_saving(tables)
+    path.write_text("")
+    assert nurses(reader, path, tables, NOW_MS + FALLBACK_MS) == ["anna", "bea"]
+
+
+def test_a_running_service_bridges_a_failed_export_on_a_full_disk(path: Path, tables: Tables) -> None:
+    reader = StaffListReader()
+    tables.local.location.file.write_text("SQLite cannot even open the spool on a full disk")
+    with refusing_writes(tables):
+        for content in ("subject,role,until\nanna,nurse,\n", ""):
+            path.write_text(content)
+            assert nurses(reader, path, tables) == ["anna"]
+    reader.try_saving(tables)
+    assert nurses(StaffListReader(), path, tables) == ["anna"]
+    with pytest.raises(Unavailable, match="unusable"):
+        nurses(StaffListReader(), path, tables, NOW_MS + FALLBACK_MS)
+
+
+def test_a_list_that_only_another_process_saw_is_not_the_fallback_once_it_is_undone(path: Path, tables: Tables) -> None:
+    vault_service, staff_server, both = StaffListReader(), StaffListReader(), path.read_text()
+    path.write_text(without_bea := "subject,role,until\nanna,nurse,\n")
+    vault_service.current(path, tables)
+    path.write_text(both)
+    staff_server.current(path, tables)
+    path.write_text(without_bea)
+    vault_service.try_saving(tables)
+    vault_service.current(path, tables)
+    path.write_text("")
+    assert nurses(vault_service, path, tables) == ["anna"]
+
+
+def test_the_spooled_copy_keeps_its_format(tmp_path: Path, tables: Tables) -> None:
+    old = {b"text": b"subject,role,until\nanna,nurse,\nbea,nurse,\n", b"read at": b"9"}
+    tables.put(TABLE, old)
+    tables.local.put("last usable staff list, as seen", old)
+    tables.local.put(TABLE, {b"text": b"subject,role,until\nanna,nurse,\n", b"read at": b"8"})
+    assert nurses(StaffListReader(), tmp_path / "missing.csv", tables) == ["anna"]
 
 
 def test_the_stored_copy_keeps_its_format(tmp_path: Path, tables: Tables) -> None:

@@ -3,11 +3,13 @@
 import os
 import random
 import time
+from unittest.mock import patch
 
 import pytest
 
 from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.staff import last_usable
 from p2pledger.custodian.staff.list_file import StaffListReader, staff_files
 from p2pledger.gateway.labels.shared_tables import SharedTables
 from p2pledger.home.store_settings import Location
@@ -50,6 +52,18 @@ class Machine:
     def staff(self):
         return [*self.reader.current(self.folder / "staff.csv", self.tables).contracts]
 
+    def read_without_saving(self, clock_ahead_s):
+        """Share this machine's staff list, and read it just when the database has stopped taking writes."""
+        self.reader.revision(self.folder / "staff.csv", self.tables)
+        with (
+            patch.object(self.tables, "transaction", side_effect=StoreUnreachable("down")),
+            patch.object(time, "time_ns", return_value=time.time_ns() + clock_ahead_s * 10**9),
+        ):
+            self.staff()
+
+    def fallback(self):
+        return [*self.reader.usable(self.folder / "staff.csv", self.tables, 0).contracts]
+
     def label_files(self):
         return self.labels.files.read()
 
@@ -88,6 +102,37 @@ def test_a_machine_whose_clock_is_ahead_does_not_undo_a_later_edit(machines):
     b.list_staff("anna", age_s=600)
     b.tables._now_s = lambda: time.time() - 600
     assert b.staff() == a.staff() == b.staff() == ["anna"]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize("ahead_s", [600, -600])
+def test_the_fallback_is_the_last_usable_edit_whatever_the_clocks_say(machines, order, ahead_s):
+    a, b = machines
+    a.list_staff("leaver")
+    a.read_without_saving(ahead_s)
+    b.list_staff("anna")
+    b.read_without_saving(0)
+    b.write("staff.csv", "")
+    for one in machines[::order]:
+        one.reader.try_saving(one.tables)
+    assert b.fallback() == a.fallback() == ["anna"]
+
+
+def test_a_list_that_is_replaced_while_it_is_being_read_is_not_the_fallback(machines):
+    a, b = machines
+    a.list_staff("leaver")
+    get_many = a.tables.get_many
+
+    def after_an_edit(table, names):
+        if table == last_usable.TABLE and not (b.folder / "staff.csv").exists():
+            b.list_staff("anna")
+            b.staff()
+        return get_many(table, names)
+
+    with patch.object(a.tables, "get_many", after_an_edit):
+        a.staff()
+    b.write("staff.csv", "")
+    assert b.fallback() == a.fallback() == ["anna"]
 
 
 def test_a_table_is_deleted_only_where_it_came_from(machines):
