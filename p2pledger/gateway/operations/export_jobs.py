@@ -269,7 +269,8 @@ class Exports:
             return Download(await gate.release_document(query, _DOWNLOAD, _EXPORTED, data), is_whole=True)
         charts = await _in_thread(read_lines, partial(self.files.read, job), file)
         allowed, limit = defaultdict[str, list[ExportLine]](list), trio.Semaphore(_CHARTS_AT_ONCE)
-        query, groups = _for_purpose(query, manifest.purpose), manifest.sensitive_groups
+        # As in the export itself, this rules out leases. One would spare the download from a policy that is newer.
+        query, groups = replace(_for_purpose(query, manifest.purpose), may_wait=False), manifest.sensitive_groups
 
         async def check(patient: str, lines: Sequence[ExportLine]) -> None:
             async with limit:
