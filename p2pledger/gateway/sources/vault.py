@@ -472,7 +472,9 @@ class VaultReader:
                 found = LocalSearch.of("Patient", parameters).results(registered, lambda one: one.item.resource)
                 return gate.select_granted(query, part.ranked(found), part, [chart_grant]).with_warnings(warnings)
             warnings.append(_NO_PATIENT)
-        chart_grants = [chart_grant]  # An empty result is logged too.
+        # A total or an empty result tells something about each chart that was searched, so each gets a log entry.
+        others = {one.ticket.pid: one for one in reversed(readable) if one.ticket.pid != chart_grant.pid}
+        chart_grants = [chart_grant, *(self._grant(requester, one) for one in others.values())]
         timeouts_s = {vault.custodian.organisation: vault.timeout_s for vault in self.vaults}
         open_records = partial(self._open, query, requester, patient)
         search = VaultSearch(query, requester, resource_types[0], filters, open_records, chart_grants, timeouts_s)
