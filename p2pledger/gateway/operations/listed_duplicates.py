@@ -12,8 +12,7 @@ from p2pledger.gateway.people.enrolment import is_fhir_id
 from p2pledger.gateway.requests import PATIENT_FILTERS
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.sources.merged import upstream_source
-from p2pledger.gateway.sources.overlay import MERGE_UNKNOWN
-from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.source import MERGE_UNKNOWN, RecordSource
 from p2pledger.health.fhir.spans import ExtractedResource
 
 NOT_FOLLOWED = (

@@ -37,8 +37,7 @@ from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.search.type_filters import NOT_FILTERABLE, TYPE_FILTER, type_filters_in
 from p2pledger.gateway.sources.ledger import search_ledger
 from p2pledger.gateway.sources.merged import upstream_source
-from p2pledger.gateway.sources.overlay import MERGE_UNKNOWN
-from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.source import RecordSource, merge_doubt_among
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.health.fhir.directory_types import EQUIPMENT
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -270,6 +269,9 @@ class SearchPages(Value, frozen=True):
         page = (await self._results(cursor, part)).with_warnings(cursor.warnings)
         if cursor.patient is not None and not page.order and (refused := refusal_among(page.warnings)):
             raise RequestError(refused)  # An empty list of allergies would read as "none", whatever the warning says.
+        _require_countable(cursor, page.warnings)
+        if merge_doubt_among(page.warnings):
+            page = replace_field(page, may_tell_total=False)
         key = fingerprint(page.order, page.total)
         if cursor.order not in (b"", key):
             raise RequestError(_CHANGED)
@@ -315,11 +317,9 @@ class SearchPages(Value, frozen=True):
             return await self._matches(cursor, part)
         # A page link keeps the reader's own filters, so that it names no duplicate and follows a separation.
         parameters, warnings = await self._duplicates.added_to(resource_type, cursor.parameters)
-        is_partial = MERGE_UNKNOWN in warnings
-        if is_partial and not cursor.count:
-            raise RequestError(NO_SERVICE, "a count could lack the records of merged charts")
+        _require_countable(cursor, warnings)  # Refuse before the chain is asked about each patient.
         page = await self._matches(replace(cursor, parameters=tuple(parameters)), part)
-        return replace_field(page.with_warnings(warnings), may_tell_total=page.may_tell_total and not is_partial)
+        return page.with_warnings(warnings)
 
     @property
     def _duplicates(self) -> ListedDuplicates:
@@ -383,6 +383,13 @@ class SearchPages(Value, frozen=True):
         for record in matches if included.found else ():
             included.found.pop(name_of(record.item), None)
         return included
+
+
+def _require_countable(cursor: PageCursor, warnings: Sequence[str]) -> None:
+    """Refuse a request for only the total if that could lack the records of a merged chart."""
+    if not cursor.count and (doubt := merge_doubt_among(warnings)):
+        fault = replace_field(NO_SERVICE, text=f"The results cannot be counted. {doubt}")
+        raise RequestError(fault, "a count could lack the records of merged charts")
 
 
 def _has_more(cursor: PageCursor, page: Page) -> bool:

@@ -36,7 +36,7 @@ from p2pledger.gateway.sources.lists import OverlayLists, Wanted
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.matches import Listing, Match, Matcher, Preview, by_patient, opened
 from p2pledger.gateway.sources.page_fetch import CountVisible, PageFetch
-from p2pledger.gateway.sources.source import MERGED_NOT_COVERED, MERGED_UNNAMED
+from p2pledger.gateway.sources.source import MERGE_UNKNOWN, MERGED_NOT_COVERED, MERGED_NOT_ENROLLED, MERGED_UNNAMED
 from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, may_mention
 from p2pledger.gateway.time_limits import allow_time_for, time_left_s
 from p2pledger.gateway.upstream.charts import (
@@ -59,8 +59,6 @@ from p2pledger.service.http.memory import released_on_failure, separate_account
 _LOCATED = frozenset({"Binary", *DIRECTORY, *EQUIPMENT})
 """The types whose records need not name their patient, and are found through the records that refer to them."""
 _NOT_LOCATED = "Records may be missing, because the gateway's database is unavailable. Try again shortly."
-MERGE_UNKNOWN = "The records of a merged chart may be missing, because the vault service is unavailable."
-_NOT_ENROLLED = "The records of a merged chart may be missing, because the hospital's database is unavailable."
 V = TypeVar("V", Match, GrantedRecord)
 
 
@@ -302,7 +300,7 @@ class OverlayReader:
         merged, is_alone = others, fetched is not None or tuple(resource_types) == ("Patient",)
         if tuple(resource_types) != ("Patient",) and query.is_about(patient):
             unrecorded = self.authoriser.directory.unrecorded
-            warnings += [_NOT_ENROLLED] * unrecorded.lacks_charts(patient)
+            warnings += [MERGED_NOT_ENROLLED] * unrecorded.lacks_charts(patient)
             warnings += [MERGED_UNNAMED] * unrecorded.has_lost_chart(patient)
         if is_alone:
             others = ()

@@ -1,12 +1,13 @@
 """Define the interface that every source of records implements."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Protocol
 
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.search.paging import Parameters, Slice
+from p2pledger.gateway.upstream.notices import LINKS_UNKNOWN
 from p2pledger.service.http.errors import Fault, RequestError
 
 MERGED_NOT_COVERED = "This patient is merged with another Patient, whose records this token does not cover."
@@ -14,6 +15,14 @@ MERGED_UNNAMED = (
     "The records of a merged chart may be missing, because the hospital's identifier table lacks its id, as after a "
     "restore. Ask the patient, and tell your administrator."
 )
+MERGE_UNKNOWN = "The records of a merged chart may be missing, because the vault service is unavailable."
+MERGED_NOT_ENROLLED = "The records of a merged chart may be missing, because the hospital's database is unavailable."
+_MERGE_DOUBTS = (MERGED_UNNAMED, MERGE_UNKNOWN, MERGED_NOT_ENROLLED, LINKS_UNKNOWN)
+
+
+def merge_doubt_among(warnings: Iterable[str]) -> str | None:
+    """Return the warning that a failure may have kept a merged chart out of a search, with any source's name."""
+    return next((one for one in warnings if one.endswith(_MERGE_DOUBTS)), None)
 
 
 class RefusalWithWarning(RequestError):

@@ -163,6 +163,16 @@ def test_without_the_vault_service_a_list_of_named_patients_has_no_total_because
     assert answers == [(200, True), (200, True), (200, False), (503, False)]
 
 
+@pytest.mark.parametrize(("outage", "purpose"), [("custodian", None), ("Patient", "BTG")])
+def test_a_chart_that_may_lack_a_duplicate_has_no_total(outage, purpose):
+    start = replace(_WITH_TWIN, settings=Settings("overlay", "basic-normal"))
+    search = replace(_SEARCH, caller=replace(_SEARCH.caller, purpose=purpose))
+    count = replace(search, query=replace(search.query, shape=(("_summary", "count"),)))
+    steps = search, count, Join(Merge(1, "ann", "twin")), Wait(2), Fail(outage), search, count
+    answers = [(one.status, "total" in one.replies[0].documents[0]) for one in play(Case(start, steps)).exchanges]
+    assert answers == [(200, True), (200, True), (200, False), (503, False)]
+
+
 def test_a_file_is_not_served_while_the_server_answers_404_for_a_type_of_report_that_it_lists():
     file = Record("Binary", "rec003x", "ann")
     letter = Record("DocumentReference", "rec004x", "ann", links=(Link("file", file.name),))

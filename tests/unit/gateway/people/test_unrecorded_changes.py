@@ -37,7 +37,7 @@ async def test_the_chart_opens_and_its_changes_are_recorded_later(hospital, monk
         place.behind.put(changed)
         for answer in (await hospital.in_emergency(PULSES), await place.get(PULSES)):
             assert sorted(ids(answer)) == ["incomplete", "pulse-ann", "pulse-twin"]
-            assert "merged chart may be missing" in answer.text
+            assert "merged chart may be missing" in answer.text and "total" not in answer.json()
         assert (await hospital.pulses("unenrolled")).status_code == 503
         assert (await hospital.send("PUT", "Patient/ann", changed | {"gender": "female"})).status_code == 503
         with pytest.raises(Unavailable):

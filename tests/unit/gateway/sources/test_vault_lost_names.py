@@ -95,6 +95,8 @@ async def test_a_merged_chart_warns_until_a_feed_names_its_lost_half(tmp_path):
         assert twin in {one.pid for one in missing_patients(tables)}
         found, warnings = await shown(place, **BTG)
         assert found == ["weight"] and any("merged chart may be missing" in one for one in warnings)
+        count = await place.ask("GET", "Observation?patient=ann&_summary=count", **BTG)
+        assert count.status_code == 503 and "merged chart may be missing" in count.text
         assert "merged chart" not in str(await shown(place)), "no consent opens the other half to this reader"
 
         stranger = finding("new", subject={"reference": "Patient/stranger"})
