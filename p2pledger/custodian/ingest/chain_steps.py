@@ -45,7 +45,10 @@ def origin_of(
         registry = PatientRegistry(tables, lambda: ledger, custodian.custodian)
         await registry.sender.enrol(await registry.waiting([pid for pid, _ in given.values()]))  # Just admitted.
         people = {name: await patient_of(ledger, pid, box) for name, (pid, box) in given.items()}
-        return await ingest_context(ledger, vault, custodian.custodian, judges, people.values(), capsules), people
+        origin = await ingest_context(
+            ledger, vault, custodian.custodian, judges, people.values(), capsules, tables=tables
+        )
+        return origin, people
 
     return connection.ask(custodian.account, known)
 

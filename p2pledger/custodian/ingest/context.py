@@ -1,6 +1,8 @@
 """Gather what an organisation needs to encrypt and label records, from its vault, its code tables and the chain."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+
+import trio
 
 from p2pledger.client.fresh import has_operation, require_tip
 from p2pledger.client.ledger import LedgerClient
@@ -9,6 +11,8 @@ from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_records, earlier_stays
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
+from p2pledger.custodian.patients.reviews import ReviewRows
+from p2pledger.custodian.service.database import Tables
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.restrictions import Restrict
@@ -25,13 +29,20 @@ async def ingest_context(
     patients: Iterable[Patient],
     capsules: Capsules | None,
     source: str = "",
+    tables: Tables | None = None,
 ) -> IngestContext:
     """Return the ingest context for records of these patients. Only members may ask the chain for their consents.
 
-    Pass None as `capsules` if nobody but the custodian and the patient may ever read the records.
+    Pass None as `capsules` if nobody but the custodian and the patient may ever read the records. Pass the custodian's
+    `tables`, so that corrections also keep the restrictions of duplicates that the chain does not know of.
     """
+    pids = [patient.pid for patient in patients]
+    # This order matters: a merge stops being unconfirmed only after the chain has it.
+    unconfirmed = {} if tables is None else await trio.to_thread.run_sync(_unconfirmed_duplicates, tables, pids)
     await require_tip(ledger)  # Records are marked for the exclusions in these consents, so none may be missing.
-    found = {patient.pid: await _own_and_merged_consents(ledger, patient.pid) for patient in patients}
+    found = {pid: await _own_and_merged_consents(ledger, pid) for pid in pids}
+    for pid, others in unconfirmed.items():
+        found[pid][1].extend([one for other in others for one in await excluding_consents(ledger, other)])
     consents = {pid: own for pid, (own, _) in found.items()}
     return IngestContext(
         custodian,
@@ -54,6 +65,12 @@ async def excluding_consents(ledger: LedgerClient, pid: bytes) -> list[Consent]:
     if await has_operation(ledger, Restrict):
         return with_exclusions(await patient_consents(ledger, pid))
     return await ledger.consents(pid)
+
+
+def _unconfirmed_duplicates(tables: Tables, pids: Sequence[bytes]) -> dict[bytes, list[bytes]]:
+    """Return, by pid, the identities whose restrictions bind a chart by the database's word. This call blocks."""
+    with tables.reading() as rows:
+        return {pid: ReviewRows(rows).all_binding(pid) for pid in pids}
 
 
 async def _own_and_merged_consents(ledger: LedgerClient, pid: bytes) -> tuple[list[Consent], list[Consent]]:

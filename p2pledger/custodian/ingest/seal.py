@@ -163,7 +163,7 @@ class IngestContext:
     consents: Mapping[bytes, Sequence[Consent]] = field(default_factory=dict)
     """By pid, the consents from which those two follow."""
     merged_consents: Mapping[bytes, Sequence[Consent]] = field(default_factory=dict)
-    """By pid, the consents of the identities that she is merged with."""
+    """By pid, the consents of the identities that she is merged with, or whose restrictions she inherits."""
     merged: Mapping[bytes, Sequence[bytes]] = field(default_factory=dict)
     """By pid, the other identities whose records count as part of the chart when labels are inherited."""
 

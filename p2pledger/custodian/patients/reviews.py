@@ -96,15 +96,20 @@ class ReviewRows:
     def binding(self, pid: bytes) -> list[bytes]:
         """Return the other identities whose restrictions hold for this one, or nothing if the chain knows them all.
 
-        Raises Unavailable if there are more than a node can be asked about.
+        Raises Unavailable if there are more than a node can be asked about at once.
         """
+        found = self.all_binding(pid)
+        if len(found) >= limits.MERGED_PATIENTS_MAX:
+            raise Unavailable("too many records may be this patient's; decide about them in 'p2pledger patient review'")
+        return found
+
+    def all_binding(self, pid: bytes) -> list[bytes]:
+        """Return what `binding` does, however many identities there are."""
         merges, found, is_inherited = MergeRows(self.rows), [pid], False
         for member in found:
             sources = self.sources(member)
             is_inherited |= bool(sources)
             found += [one for one in dict.fromkeys((*merges.neighbours(member), *sources)) if one not in found]
-        if len(found) > limits.MERGED_PATIENTS_MAX:
-            raise Unavailable("too many records may be this patient's; decide about them in 'p2pledger patient review'")
         return found[1:] if is_inherited else merges.unconfirmed_group(pid)
 
     def sharers(self, identifier: Identifier) -> tuple[bytes, ...]:

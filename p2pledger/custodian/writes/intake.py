@@ -315,7 +315,9 @@ class RecordIntake:
         if capsules is None:
             raise Unavailable("there is no threshold key yet, so no reader could decrypt these records; try later")
         policy = await trio.to_thread.run_sync(self.labels.policy)
-        context = await ingest_context(ledger, self.vault, self.custodian, policy, patients, capsules, request.source)
+        context = await ingest_context(
+            ledger, self.vault, self.custodian, policy, patients, capsules, request.source, self.people.tables
+        )
         return replace(context, merged=merged)
 
     def _plan_batches(

@@ -16,9 +16,12 @@ from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.pipeline import IngestRun
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.split_by_patient import Charts
+from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
+from p2pledger.custodian.patients.reviews import Review
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart, Restrict
 from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.version_history import last_versions
 from p2pledger.wallet.keyring import Patient
 from tests.support.client.readers import CUSTODIAN, PATIENT_BOX
@@ -33,6 +36,7 @@ from tests.unit.gateway.vaults import VaultPlace, vault_place
 from tests.unit.gateway.writes.test_feeds import program
 from tests.unit.gateway.writes.test_overlay_write import FIRST, send
 from tests.unit.gateway.writes.test_refiled_visits import OF_THE_DUPLICATE, visit
+from tests.unit.gateway.writes.test_vault_admissions import no_quorum
 
 pytestmark = pytest.mark.slow
 Ask = Callable[..., Awaitable[httpx2.Response]]
@@ -112,15 +116,26 @@ async def test_in_a_vault(tmp_path: Path, excluded: str) -> None:
 
 
 @pytest.mark.parametrize("way", ["update", "ingest"])
-async def test_a_hidden_period_also_holds_for_a_merged_chart_in_a_vault(tmp_path: Path, way: str) -> None:
+@pytest.mark.parametrize("merge", ["on the chain", "unconfirmed", "under review"])
+async def test_a_hidden_period_also_holds_for_a_merged_chart_in_a_vault(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str, merge: str
+) -> None:
     async with vault_place(tmp_path, 4, sample=False) as place:
         place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
         await place.take(record("Flag/first"))
         results = [record(f"Observation/{x}", effectiveDateTime=f"{x}-03-04") for x in range(2019, 2023)]
         results = [one | {"subject": to("Patient/twin")} for one in results]
         await admit(place, tmp_path, "twin", results)
-        await place.hospital.dispatcher.patients.decide(*PIDS.values(), is_merged=True)
+        registry = place.hospital.dispatcher.patients
+        if merge != "on the chain":
+            monkeypatch.setattr(EnrolmentSender, "send_merges_of", no_quorum)
+        if merge == "under review":
+            review = Review(Bytes16(PIDS["twin"]), Bytes16(PID), "earlier number")
+            await registry.change(lambda patients: patients.reviews.add(review, inherits=True))
+        else:
+            await registry.decide(*PIDS.values(), is_merged=True)
         _restrict(place, "2019")
+        assert shown(await place.ask("GET", "Observation?patient=twin")) == {"2020", "2021", "2022"}
         for one in (one | {"effectiveDateTime": "2024-05-06"} for one in results):
             if way == "ingest":
                 await place.custodian.take_in(json.dumps(one).encode(), [("twin", PIDS["twin"])])
