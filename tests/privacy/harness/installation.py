@@ -127,6 +127,8 @@ class Installation:
                 self.note_places(records)
             case steps.Store() | steps.Relabel():
                 await self._store(self.state.records[len(before.records) :])
+            case steps.Join(merge, is_unsent=True):
+                await self.patients[OURS].merge_in_database(merge.survivor, merge.duplicate)
             case steps.Join(merge):
                 await self._merge(merge, is_merged=True)
                 if change.relabels:

@@ -106,6 +106,10 @@ class Patients:
     async def merge(self, *charts: str) -> None:
         await self._desk.merge(*map(self._custodian.pid, charts))
 
+    async def merge_in_database(self, *charts: str) -> None:
+        pids = map(self._custodian.pid, charts)
+        await self._custodian.service.patients.change(lambda patients: patients.decide(*pids, is_merged=True))
+
     async def separate(self, *charts: str) -> None:
         await self._desk.separate(*map(self._custodian.pid, charts))
 

@@ -73,6 +73,12 @@ def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> 
     return not down <= _OF_THE_LEDGER
 
 
+def may_lack_duplicate(exchange: Exchange) -> bool:
+    """Return whether the first page says, during an outage, that a merged chart may be missing. It has no total."""
+    first = str(exchange.replies[0].documents)
+    return bool(exchange.state.outages) and any(x in first for x in ("merged chart may be missing", "recent merge"))
+
+
 def goes_on_without_a_type(exchange: Exchange) -> bool:
     """Return whether this breaks the glass, and is not a search for a failing type itself."""
     query = exchange.ask.query

@@ -50,6 +50,8 @@ class Join:
     merge: Merge
     relabels: bool = False
     """Whether the vault service then relabels both charts, as its daemon does within seconds."""
+    is_unsent: bool = False
+    """Whether a merge at the desk reaches the chain only when the vault service next sends what is waiting."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -100,6 +100,8 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if _lists_all(exchange):
         shown = {*exchange.shown}
         yield from (_finding("record missing", exchange, one) for one in required if one not in shown)
+    elif outages.may_lack_duplicate(exchange):
+        pass  # A total could be too low, so `pages` requires that there is none.
     elif exchange.status != 304 and exchange.replies[0].status != 202:
         total = next((one["total"] for one in exchange.replies[0].documents if "total" in one), 0)
         if total < len(required) and (total or len(required) <= _counted_max(exchange)):

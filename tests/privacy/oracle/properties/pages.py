@@ -19,6 +19,8 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         return
     yield from (Finding("nothing missing", one, exchange) for one in _pages(judge, exchange))
     yield from _later_pages(exchange)
+    if exchange.origin is None and outages.may_lack_duplicate(exchange) and _has_total(exchange.replies[0]):
+        yield Finding("nothing missing", "a chart that may lack a duplicate has a total", exchange)
     yield from _shared(judge, exchange)
     if ("_revinclude", "Encounter:patient") in query.shape:
         yield from _stays_of_duplicates(judge, exchange)
