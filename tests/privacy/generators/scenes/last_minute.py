@@ -23,6 +23,9 @@ _CHANGES_DURING = ("node", "gateway's nodes")
 """In these outages the desk and the chain still work, so the changes come after they have begun."""
 _PAIRS = ("merged", "merged-unseen", "objecting", "excluding", "linked", "separated", "widened")
 _SINGLES = ("person", "visit", "record", "year", "revoked", "relabelled", "role", "unchanged", "unseen")
+_TOTALS = [
+    Search("Observation", "merged", shape=(one,), all_pages=False) for one in (("_summary", "count"), ("_count", "1"))
+]
 
 
 def generate(random: Random, seed: int) -> Stage:
@@ -38,6 +41,7 @@ def generate(random: Random, seed: int) -> Stage:
     opened = [*_PAIRS, *_SINGLES[:-1], _twin("merged"), _twin("excluding")]
     stage.do(A_SECOND)
     stage.ask(DOCTOR, *map(_results, opened))
+    stage.ask(DOCTOR, *_TOTALS)
     stage.ask(NURSE, _results("role"))
     stage.ask(PROGRAM, _results("unchanged"))
     failures = _OUTAGES[seed % 4]
@@ -110,7 +114,7 @@ def _ask_all(stage: Stage) -> None:
         stage.ask(DOCTOR, _results(chart))
         if "custodian" in stage.script.state.outages:
             stage.ask(DOCTOR, Read(stage.all("Observation", chart)[chart == "revoked"].name))
-    stage.ask(DOCTOR, *(_results(_twin(one)) for one in ("merged", "separated")))
+    stage.ask(DOCTOR, *_TOTALS, *(_results(_twin(one)) for one in ("merged", "separated")))
     for charts, shape in (
         ("merged,unchanged", ()),
         ("separated,objecting,person,unchanged", ()),

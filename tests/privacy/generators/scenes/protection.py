@@ -15,7 +15,7 @@ from tests.privacy.oracle.consents import Merge, Selection
 from tests.privacy.oracle.queries import Everything, Search, Update
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import Link, Record
-from tests.privacy.oracle.steps import Fail, Join, Store
+from tests.privacy.oracle.steps import Fail, Join, Store, Wait
 
 _KINDS = {"ann": "visit", "bob": "author", "eva": "year", "fay": "record", "gil": "year"}
 _IN_DOUBT = "urn:p2pledger:corrected"
@@ -35,7 +35,14 @@ def generate(random: Random, seed: int) -> Stage:
     for name, chart in charts.items():
         for excluded in chart.excluded:
             stage.grant("twin" if name == "gil" else name, reader=NURSE.subject, excludes=excluded)
-    stage.do(Join(Merge(next(stage.numbers), *(("gil", "twin"), ("twin", "gil"))[seed // 2 % 2])), A_SECOND)
+    merge = Merge(next(stage.numbers), *(("gil", "twin"), ("twin", "gil"))[seed // 2 % 2])
+    if mode == "vault":  # This correction arrives before the chain has the merge.
+        stage.do(Join(merge, is_unsent=True))
+        stage.ask(PROGRAM, _redated(waiting[0]))
+        stage.do(Wait(2.2))
+    else:
+        stage.do(Join(merge))
+    stage.do(A_SECOND)
     for name, chart in charts.items():
         stage.ask(NURSE, Search("Observation", name))
         by_gateway = 1 if seed % 4 == 3 else len(chart.updates)

@@ -126,6 +126,8 @@ def _patients_change(random: Random, settings: Settings) -> Stage:
     stage.open_all("narrative")  # Her stay is exported with the narrative that tells of her diagnosis.
     _join(stage, "merged", "desk")
     stage.do(A_SECOND)
+    if not is_upstream:  # This total counts her duplicate's records, and shows none of them.
+        stage.ask(DOCTOR, Search("Observation", "merged", shape=(("_summary", "count"),)))
     stage.ask(DOCTOR, *firsts)
     for chart, change in changes.items():
         change(stage, chart)
@@ -269,7 +271,7 @@ def _staff_changes(stage: Stage) -> None:
         sequels = _firsts(stage, reader)
         stage.do(change, steps.Wait(2.2))
         stage.ask(reader, *sequels)
-    # A new policy spares the accesses that are open, so the nurse must not have searched.
-    stage.ask(NURSE, export := _listed("bob"))
+    # A new policy spares the access that the nurse's search has opened, but not her download.
+    stage.ask(NURSE, export := _listed("bob"), Search("Observation", "bob"))
     stage.do(steps.Adopt(Policy("no nurses")), A_SECOND)
     stage.ask(NURSE, Download(export))

@@ -192,18 +192,14 @@ def _counted(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if visible and exchange.replies[0].documents[0].get("total") == len(visible):
         for chart, record in {x: one for one in visible for x in one.members or [one.chart] if x}.items():
             # An earlier request's lease may be the decision, so only the details show that this one was logged.
-            lacks_details = _is_upstream(exchange, record) and not details_of(judge, exchange, chart)
+            lacks_details = record.site == OURS and not details_of(judge, exchange, chart)
             if lacks_details or not _allowed(judge, exchange, chart):
                 yield _finding("total not logged", exchange, record)
         if not (query.patient or caller.patient) or ("_summary", "count") in query.shape:
-            sensitive = (x for x in visible if _is_upstream(exchange, x) and _is_sensitive(judge, x, exchange))
+            sensitive = (x for x in visible if x.site == OURS and _is_sensitive(judge, x, exchange))
             for record in sensitive:
                 if not any(one.is_sensitive for one in _allowed(judge, exchange, record.chart)):
                     yield _finding("decision lacks the label", exchange, record)
-
-
-def _is_upstream(exchange: Exchange, record: Record) -> bool:
-    return record.site == OURS and not exchange.state.settings.in_vault(OURS)
 
 
 def _joined(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
