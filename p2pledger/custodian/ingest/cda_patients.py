@@ -23,12 +23,18 @@ class PatientCheck:
 
 
 def check_cda_patients(
-    vault: Vault, pid: bytes, items: Sequence[ExtractedResource], registration: Registration | None = None
+    vault: Vault,
+    pid: bytes,
+    items: Sequence[ExtractedResource],
+    registration: Registration | None = None,
+    *,
+    merged: Sequence[bytes] = (),
 ) -> PatientCheck:
     """Compare the documents in incoming records with the chart. Raises like `Vault.chart`.
 
     Patient resources decide. Where they have nothing to compare, other CDA documents do, and then the registration.
     With a registration, the holder of a record number counts for more than other identifiers, which can change.
+    A document that matches the Patient of a `merged` chart is hers too.
     """
     incoming, result = dict[PatientIdentity, str](), PatientCheck()
     for item in items:
@@ -38,10 +44,11 @@ def check_cda_patients(
         return result
     arriving = (one.data for one in items if one.resource_type == "Patient")
     patients = [*map(PatientIdentity.of_patient, [*stored_records(vault, pid, "Patient"), *arriving])]
+    merged_patients = [PatientIdentity.of_patient(x) for one in merged for x in stored_records(vault, one, "Patient")]
     registered = [] if registration is None else [registration.identity]
     documents: list[PatientIdentity] | None = None
     for identity, place in incoming.items():
-        if any(one.matches(identity) for one in patients):
+        if any(one.matches(identity) for one in (*patients, *merged_patients)):
             continue
         if documents is None:
             documents = [*filter(None, map(PatientIdentity.of_cda, stored_records(vault, pid, CDA_MEDIA_TYPE)))]

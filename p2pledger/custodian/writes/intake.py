@@ -237,7 +237,7 @@ class RecordIntake:
         part = replace(records, items=[*items, item], digest=digest, taken=[(len(items), None)])
         found = _PlannedBatches([batch_id_of(part, context, patient)])
         if not self.vault.has_batch(found.batches[0]):
-            check_new_documents(self.vault, patient.pid, items)
+            check_new_documents(self.vault, patient.pid, items, context.merged[patient.pid])
             self.misfiled.check_new({patient.pid: items})
             judged = self._labeller(context).arrival(patient.pid, items, ()).judged
             labels = context.as_stored(judged).labels
@@ -262,7 +262,7 @@ class RecordIntake:
             raise Rejected(Code.E_NOT_FOUND, f"record {earlier} is not an earlier version of this one")
         if Lineage(chart.values()).later(earlier) is not None:
             raise Rejected(Code.E_STATE, f"record {earlier} has a newer version already")
-        check_revised_document(self.vault, patient.pid, item, earlier)
+        check_revised_document(self.vault, patient.pid, item, earlier, context.merged[patient.pid])
         self.misfiled.check_revised(patient.pid, item, earlier)
         source = chart[earlier.batch_id].sources.get(earlier.index, "")
         found = _PlannedBatches([batch_id], relied_on={earlier.batch_id})
@@ -343,7 +343,7 @@ class RecordIntake:
                     repeats.add_ingested(patient.pid, min(earlier), part.items)
                 else:
                     repeats.add_new(part.items)
-                    check_new_documents(self.vault, patient.pid, part.items)
+                    check_new_documents(self.vault, patient.pid, part.items, context.merged[patient.pid])
                     first_pid = min([patient.pid, *context.merged[patient.pid]])
                     by_person[first_pid].append(_Incoming(patient, as_requested, comparison))
                 found.batches += sorted(earlier)

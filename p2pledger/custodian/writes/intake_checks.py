@@ -14,9 +14,9 @@ from p2pledger.records.vault import Vault
 from p2pledger.records.wire.custodian_wire import ABOUT_ANOTHER_PERSON, SUBMITTED_BEFORE
 
 
-def check_new_documents(vault: Vault, pid: bytes, items: Sequence[ExtractedResource]) -> None:
+def check_new_documents(vault: Vault, pid: bytes, items: Sequence[ExtractedResource], merged: Sequence[bytes]) -> None:
     """Raise Rejected for a document that is about somebody else, or that an earlier submission has stored."""
-    if check_cda_patients(vault, pid, items).mismatches:
+    if check_cda_patients(vault, pid, items, merged=merged).mismatches:
         raise Rejected(Code.E_FHIR_INVALID, ABOUT_ANOTHER_PERSON)
     if any(is_submission_set(one.resource) for one in items):
         sent = {number: one.resource.get("id") for one in items if (number := unique_id(one.resource))}
@@ -25,11 +25,13 @@ def check_new_documents(vault: Vault, pid: bytes, items: Sequence[ExtractedResou
                 raise Rejected(Code.E_FHIR_INVALID, SUBMITTED_BEFORE)
 
 
-def check_revised_document(vault: Vault, pid: bytes, item: ExtractedResource, earlier: RecordRef) -> None:
+def check_revised_document(
+    vault: Vault, pid: bytes, item: ExtractedResource, earlier: RecordRef, merged: Sequence[bytes]
+) -> None:
     """Check a new version if its files name another person than before. A misfiled one can be marked as an error."""
     if named := {*patients_in(item)}:
         manifest = vault.manifest(earlier.batch_id)
         entry = manifest.entry(earlier.index)
         is_resource = entry is not None and entry.media_type == item.media_type
         if not (entry and is_resource and named <= {*patients_in(parsed(vault.open_entry(manifest, entry)))}):
-            check_new_documents(vault, pid, [item])
+            check_new_documents(vault, pid, [item], merged)

@@ -43,8 +43,8 @@ _FAULTS = {403: _FORBIDDEN, 405: NO_METHOD, 409: VERSION_CONFLICT, 412: VERSION_
 _PARTLY_STORED = Fault(
     422,
     "invalid",
-    "The upstream server has not processed this transaction as a whole. The following issues say which entries it has "
-    "stored; do not send those again.",
+    "This transaction was not processed as a whole. The following issues say which entries are stored; do not send "
+    "those again.",
 )
 
 

@@ -60,6 +60,7 @@ from p2pledger.gateway.writes.stored import (
     parse_resource,
 )
 from p2pledger.gateway.writes.transaction_entries import write_request
+from p2pledger.gateway.writes.upstream_replies import EntryResult, require_all_stored
 from p2pledger.gateway.writes.vault_conditions import NOT_UPDATABLE, OLD_CUSTODIAN, VaultConditions, merged_patient
 from p2pledger.gateway.writes.vault_files import VaultUpload, fingerprint
 from p2pledger.health.fhir.editing import edited
@@ -387,15 +388,23 @@ class VaultWriter:
             raise RequestError(_NOT_IN_TRANSACTION)
         updates = await self._check_replaced(query, data) if len(new) < len(sent.entry) else []
         created = iter(await self._create_all(query, new, await fingerprint(data, files), files))
-        tags = [str((await self._revise(query, one)).tag) for one in updates]
-        updated = (
-            {"status": "200 OK", "location": name_of(x.item), "etag": y} for x, y in zip(updates, tags, strict=True)
-        )
-        return [next(created if one.request.method == "POST" else updated) for one in sent.entry]
+        updated = iter([await self._supersede(query, one) for one in updates])
+        results = [next(created if one.request.method == "POST" else updated) for one in sent.entry]
+        require_all_stored(results)
+        return [one.response for one in results]
+
+    async def _supersede(self, query: RecordQuery, update: _Update) -> EntryResult:
+        """Update a replaced document. A refusal is returned, because raising it would say that nothing is stored."""
+        try:
+            return EntryResult(None, name_of(update.item), (await self._revise(query, update)).tag)
+        except RequestError as failure:
+            if failure.fault.status >= 429:
+                raise
+            return EntryResult(failure.fault)
 
     async def _create_all(
         self, query: RecordQuery, entries: Sequence[_Entry], data: bytes, files: Files
-    ) -> list[dict[str, str]]:
+    ) -> list[EntryResult]:
         """Ingest the entries whose conditions match no record, and return each entry's status and location."""
         requests = _with_usable_urns([one.as_create() for one in entries])
         if any(one.condition is not None for one in requests):
@@ -408,9 +417,7 @@ class VaultWriter:
             new = {at: _Entry.of(with_targets(one, targets)) for at, one in enumerate(requests) if at not in names}
             if new:
                 names |= zip(new, map("/".join, await self._ingest(query, new, data, files)), strict=True)
-        return [
-            {"status": "200 OK" if new.pop(at, None) is None else "201 Created", "location": names[at]} for at in places
-        ]
+        return [EntryResult(None, names[at], is_created=new.pop(at, None) is not None) for at in places]
 
     async def _check_replaced(self, query: RecordQuery, data: bytes) -> list[_Update]:
         """Check the entries of a transaction that create nothing. Each must update a document that is replaced."""

@@ -1,5 +1,6 @@
 """A vault serves a patient from the moment of her admission, although the chain hears of her only later."""
 
+import json
 import math
 import threading
 from urllib.parse import quote
@@ -13,7 +14,9 @@ from p2pledger.custodian.patients.details import Demographics, PatientRecord
 from p2pledger.custodian.patients.enrolment_rows import WAITING
 from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
 from p2pledger.primitives.errors import StoreError, Unavailable
+from tests.support.cda import cda
 from tests.support.health.world import PID
+from tests.support.mhd import provide
 from tests.unit.gateway.disclosure.test_vault_break_glass import BTG
 from tests.unit.gateway.vaults import SYSTEM, finding, vault_place
 from tests.unit.gateway.ward import entries
@@ -152,3 +155,17 @@ async def test_a_record_number_that_is_no_fhir_id_names_a_chart(place, number, p
         assert [one["subject"] for one in found if "subject" in one] == [{"reference": f"Patient/{patient}"}] * 2
     assert (await place.ask("GET", f"Patient/{patient}", **BTG)).json()["id"] == patient
     assert (await place.ask("GET", f"Patient/{patient}/$summary", **BTG)).status_code == 200
+
+
+async def test_a_document_may_have_the_number_of_a_merged_chart(place):
+    numbers = {name: [{"system": "urn:oid:2.999.7", "value": one}] for name, one in (("ann", "1"), ("7", "12345"))}
+    pid = await admit(place, "7")
+    for name, chart in (("ann", PID), ("7", pid)):
+        patient = {"resourceType": "Patient", "id": name, "identifier": numbers[name]}
+        assert (await place.ask("POST", "Observation", result(f"Patient/{name}"), **FEED)).status_code == 201
+        await place.custodian.take_in(json.dumps(patient).encode(), [(name, chart)])
+    assert (await place.ask("POST", "", provide(cda()), **FEED)).status_code == 422
+    await place.hospital.dispatcher.patients.change(lambda patients: patients.decide(pid, PID, is_merged=True))
+    condition = {"If-None-Exist": "identifier=urn:lab|1"} | FEED  # A condition brings the merge onto the chain.
+    assert (await place.ask("POST", "Observation", result("Patient/7", "1"), **condition)).status_code == 201
+    assert (await place.ask("POST", "", provide(cda()), **FEED)).status_code == 200

@@ -127,3 +127,13 @@ async def test_a_resent_document_keeps_its_label(tmp_path):
             place.hospital.ward.chain.tick()
             stored = (await place.ask("GET", "DocumentReference/letter")).json()
             assert (stored["status"], stored["meta"]["security"]) == (status, label)
+
+
+async def test_a_source_is_told_what_is_stored_if_the_document_that_it_replaces_is_not_there(tmp_path):
+    async with vault_place(tmp_path, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        relation = [{"code": "replaces", "target": {"reference": "DocumentReference/none"}}]
+        answer = await place.ask("POST", "", provide(cda(), relatesTo=relation), "feed", "system/*.cu")
+        assert answer.status_code == 422
+        assert [one["severity"] for one in answer.json()["issue"][1:]] == [*["information"] * 3, "error"]
+        assert f"stored as Binary/{min(stored_files(place))}" in answer.text
