@@ -6,10 +6,12 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 
 from tests.privacy.harness.play import play
+from tests.privacy.oracle.calls import Call
 from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.known_faults import FAULTS, Fault
 from tests.privacy.oracle.properties import (
+    calls,
     exports,
     logged,
     messages,
@@ -112,6 +114,8 @@ def _without_some(result: Result, parts: Callable, rebuilt: Callable, attempt: C
 
 
 def _findings(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    if isinstance(exchange.query, Call):
+        return calls.check(judge, exchange)
     return (finding for check in _CHECKS for finding in check(judge, exchange))
 
 

@@ -20,18 +20,24 @@ from tests.privacy.generators.scenes import (
     blackout,
     broken_lookups,
     crowd,
+    desks,
     failing_server,
     feed,
     hung,
+    interfaces,
+    interruptions,
     last_minute,
+    letters,
     long_chart,
     night_shift,
     protection,
     read_only,
     relapse,
+    retries,
     review,
     sequels,
     stays,
+    transfers,
     vault_feed,
     vault_ways,
 )
@@ -45,6 +51,8 @@ SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "l
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
+SCENES |= {"letters": letters, "retries": retries, "transfers": transfers, "desks": desks}
+SCENES |= {"interfaces": interfaces, "interruptions": interruptions}
 SCENES |= {"sequels": sequels, "broken-lookups": broken_lookups, "last-minute": last_minute}
 
 

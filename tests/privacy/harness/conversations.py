@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 import trio
 
 from tests.privacy.harness import addresses, resources
+from tests.privacy.harness.calls import Calls
 from tests.privacy.harness.client import CONDITIONS, Client
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.trials import trial, with_vault_version
@@ -33,6 +34,7 @@ class Bookmarks:
     files: dict[str, list[str]] = field(default_factory=dict)
     """By the URL of their export's status."""
     subscription: str = f"Subscription/{'0' * 32}"
+    calls: Calls | None = None
 
 
 class Conversation:
@@ -80,6 +82,8 @@ class Conversation:
                 await self._write(query)
             case queries.Message():
                 await self._deliver(query)
+            case queries.Call():
+                self.effects = await self._bookmarks.calls.make(query, self._client)
             case queries.Transaction(writes):
                 await self._transact(writes)
             case queries.Open(patient, way):

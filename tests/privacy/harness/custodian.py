@@ -65,7 +65,7 @@ class Custodian:
         self.address = VaultAddress(home.card.name, HOST, addresses.CUSTODIAN_PORTS[site], home.card.node)
         folder.mkdir(mode=0o700)
         self.tables = Tables(folder / "office.db", self.wallet.custodian)
-        self.vault = Vault(MemoryStore(), self.wallet.custodian.box)
+        self.vault = Vault(MemoryStore(), self.wallet.custodian.box, withheld=folder / "withheld")
         self._is_read_only = False
         self.write_staff_list(STAFF)
 

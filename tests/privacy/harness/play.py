@@ -10,12 +10,14 @@ import structlog
 import trio
 
 from tests.privacy.harness import machine
+from tests.privacy.harness.calls import Calls
 from tests.privacy.harness.chain import scratch_folder
 from tests.privacy.harness.client import Client
 from tests.privacy.harness.conversations import Bookmarks, Conversation
 from tests.privacy.harness.gateway import watching_routes
 from tests.privacy.harness.installation import Installation
 from tests.privacy.oracle import steps
+from tests.privacy.oracle.calls import Call
 from tests.privacy.oracle.consents import EXPIRY_S
 from tests.privacy.oracle.queries import Download, Message, NextPage, Plain, Query
 from tests.privacy.oracle.readers import CARER, STAFF, Caller, Scope
@@ -74,6 +76,7 @@ class _Player:
         self._installation, self._transcript = installation, transcript
         self._bookmarks, self._tokens = Bookmarks(), dict[object, str]()
         self._origins: dict[Query, Exchange] = {}
+        self._bookmarks.calls = Calls(installation)
 
     async def take(self, number: int, step: steps.Step) -> None:
         await trio.sleep(_PAUSE_S)
@@ -105,6 +108,7 @@ class _Player:
         readers |= {installation.keys_of(CARER).did: CARER} if installation.state.carers else {}
         transcript.details, transcript.lines, transcript.notifications = {}, {}, installation.notifications
         written = {one.query.record.chart for one in transcript.exchanges if isinstance(one.query, Message)}
+        written |= {x.chart for one in transcript.exchanges if isinstance(one.query, Call) for x in one.query.stores}
         admitted = [Chart(one, OURS, one) for one in sorted(written - {None}) if not installation.state.chart(one)]
         for chart in (*installation.state.charts, *admitted):
             custodian = installation.custodians[chart.site]

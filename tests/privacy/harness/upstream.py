@@ -14,6 +14,7 @@ import trio
 from tests.privacy.harness.machine import now_s
 from tests.privacy.harness.resources import Resource
 from tests.privacy.harness.web import Request, Response
+from tests.privacy.oracle.calls import Garbled
 from tests.privacy.oracle.queries import Mishap
 from tests.privacy.oracle.resource_types import DATE_ELEMENTS, PATIENT_ELEMENTS
 from tests.privacy.oracle.transcript import Effect
@@ -55,6 +56,14 @@ class UpstreamServer:
         self.held_type, self.page = "", 3
         self._mishap: Mishap | None = None
         self._effects: list[Effect] = []
+        self._garbled: Garbled | None = None
+
+    @contextmanager
+    def watching(self, reply: Garbled | None) -> Iterator[list[Effect]]:
+        """Collect what is written in this block, and keep it."""
+        self._garbled, self._effects = reply, []
+        yield self._effects
+        self._garbled, self._effects = None, []
 
     @contextmanager
     def trial(self, mishap: Mishap | None) -> Iterator[list[Effect]]:
@@ -119,6 +128,12 @@ class UpstreamServer:
         return Response.of(self._outcome("exception"), status)
 
     def _write_or_fail(self, sent: Resource, match: str | None) -> Response:
+        if reply := self._garbled:
+            if reply.stores:
+                self._write(sent, match)
+            if reply.status is None:
+                raise trio.BrokenResourceError
+            return Response(reply.status, reply.body.encode(), {"location": reply.location} if reply.location else {})
         if self._mishap == "sends a sign-in page":
             return Response(200, b"<html>Sign in</html>")
         if self._mishap in ("only queues", "reports an error with 200"):
@@ -166,7 +181,7 @@ class UpstreamServer:
         name = f"{sent['resourceType']}/{identifier}"
         self._note(name, sent, match)
         version = len(self.versions.get(name, ())) + 1
-        meta = {name: value for name, value in sent["meta"].items() if name != "lastUpdated"}
+        meta = {name: value for name, value in sent.get("meta", {}).items() if name != "lastUpdated"}
         self.put(sent | {"id": identifier, "meta": meta | {"versionId": str(version)}})
         location = f"{self.base}/{name}/_history/{version}"
         return {"status": "201" if version == 1 else "200", "location": location, "etag": f'W/"{version}"'}

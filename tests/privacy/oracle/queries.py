@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
+from tests.privacy.oracle.calls import Call
 from tests.privacy.oracle.records import Link, Record
 
 Parameters: TypeAlias = tuple[tuple[str, str], ...]
@@ -299,4 +300,5 @@ class Plain:
 Query: TypeAlias = (
     Search | Everything | Docref | NextPage | Read | History | Summary | Pix | Export | Download | Create | Update
     | Ledger | ReadConsent | Propose | Subscribe | Subscriptions | Plain | Around | Transaction | Open | Message
+    | Call
 )  # fmt: skip

@@ -53,6 +53,8 @@ class Effect:
     """Whether it has replaced a version that the request's `If-Match` did not name."""
     sent: Mapping[str, Any] = field(default_factory=dict, repr=False)
     """The resource that the gateway's client has sent."""
+    chart: str | None = None
+    """The chart in which a vault has stored the record of a `Call`."""
 
 
 @dataclass(frozen=True, eq=False)

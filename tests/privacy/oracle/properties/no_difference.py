@@ -95,6 +95,8 @@ def _is_comparable(exchange: Exchange) -> bool:
     is_faulty = exchange.state.outages & {*PARTIAL_OUTAGES, "wrong patient", "custodian"}
     if isinstance(exchange.query, queries.Message):  # Many are meant to meet a hidden record, and must not copy it.
         return False
+    if isinstance(exchange.query, queries.Call):  # The state does not know its records.
+        return False
     return not is_faulty and exchange.changed_s is None and not isinstance(exchange.query, _SEES_EVERYTHING)
 
 
