@@ -9,7 +9,9 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import partial
+from threading import Event
 
+from p2pledger.custodian.access_log.spool import is_written_soon
 from p2pledger.custodian.patients.details import Demographics
 from p2pledger.custodian.service.database import Rows, Tables
 from p2pledger.custodian.staff.account_marks import AccountMarks
@@ -18,7 +20,11 @@ from p2pledger.custodian.staff.identity_rows import registered_subjects
 from p2pledger.custodian.staff.list_rows import PersonIds, folded_subject
 from p2pledger.custodian.staff.staff_list import GATEWAY, ListedPerson, StaffList
 from p2pledger.custodian.staff.withdrawn_rights import corrected
+from p2pledger.home.store_settings import Location
 from p2pledger.primitives.errors import InvalidInput, StoreError
+
+_late_writes: dict[Location, Event] = {}
+"""By database, the end of a write that a request has stopped waiting for. Until then, no request begins another."""
 
 
 class Holder(Enum):
@@ -79,9 +85,28 @@ class StaffAccounts:
         if holder is not Holder.SAME:
             return None if holder.is_in_doubt else self._follow(subject)
         if account.ids.updated(ids) != account.ids:
-            with suppress(StoreError):  # `settle` catches up, so this need not stop anybody's work.
-                return self._follow(subject)
+            self._try_describing(subject, account)
         return account
+
+    def _try_describing(self, subject: str, account: Account) -> None:
+        """Store what the list now says about the same holder. `settle` catches up, so this never waits long."""
+        location, has_ended = self.tables.location, Event()
+        if location in _late_writes and not _late_writes[location].is_set():
+            return
+
+        def describe() -> None:
+            try:
+                with self.tables.transaction() as rows:
+                    accounts = AccountRows(rows)
+                    # A write that has waited must not undo what a newer list has changed.
+                    if accounts.get(subject) == account and self._holder(accounts, subject) is Holder.SAME:
+                        accounts.confirm(subject, self.staff.ids_of(subject))
+            finally:
+                has_ended.set()
+
+        with suppress(StoreError):
+            if not is_written_soon(describe):
+                _late_writes[location] = has_ended
 
     def _follow(self, subject: str) -> Account | None:
         with self.tables.transaction() as rows:

@@ -1,7 +1,12 @@
 """Settings that name people are recorded, and accounts follow their people."""
 
+import sqlite3
+from contextlib import closing
+from unittest.mock import patch
+
 import pytest
 
+from p2pledger.custodian.access_log import spool
 from p2pledger.custodian.naming import changes as naming_changes
 from p2pledger.custodian.naming.naming import NamingChanged, check_gateway, require_adt_systems, require_sign_in
 from p2pledger.custodian.staff.account_marks import AccountMarks
@@ -196,3 +201,33 @@ def test_a_recorded_mark_keeps_an_account_in_doubt_until_an_operator_decides(cit
     else:
         city.accounts.confirm(["b"])
     assert city.signs_in("b") == {"rename": ("a",), "confirm": ("typo",), "retire": ("b\x001",)}[decision]
+
+
+@pytest.mark.parametrize("after", ["a,,Ann Roth", "a,7,Ann Ott"])
+def test_news_about_the_same_holder_does_not_wait_for_a_locked_database(city, monkeypatch, after):
+    city.lists("a,,Ann Ott")
+    first = city.signs_in("a")
+    city.lists(after)
+    accounts = city.accounts
+    monkeypatch.setattr(spool, "WAIT_S", 0.01)
+    with (
+        closing(sqlite3.connect(city.tables.location.file)) as locker,
+        patch.object(city.tables, "transaction", wraps=city.tables.transaction) as writes,
+    ):
+        locker.execute("BEGIN IMMEDIATE")
+        assert [accounts.employee("a").original_names for _ in range(3)] == [first] * 3
+        assert writes.call_count <= 1
+    accounts.settle()
+    assert city.change(lambda rows: AccountRows(rows).get("a").ids) == accounts.staff.ids_of("a")
+
+
+def test_a_late_write_does_not_describe_the_next_holder_as_the_last_one(city):
+    city.lists("a,1,Ann Ott")
+    city.signs_in("a")
+    city.lists("a,1,Ann Roth")
+    with patch("p2pledger.custodian.staff.accounts.is_written_soon") as delayed:
+        city.signs_in("a")
+    city.lists("a,2,Abe Lang")
+    newcomer = city.signs_in("a")
+    delayed.call_args.args[0]()
+    assert city.signs_in("a") == newcomer != ("a",)
