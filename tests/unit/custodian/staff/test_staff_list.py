@@ -450,6 +450,13 @@ def test_a_list_that_only_another_process_saw_is_not_the_fallback_once_it_is_und
     assert nurses(vault_service, path, tables) == ["anna"]
 
 
+def test_the_spooled_copy_is_encrypted(path: Path, tables: Tables) -> None:
+    read_while_unwritable(path, tables, "rosalind.franklin")
+    spool_file = tables.local.location.file
+    assert tables.local.count(TABLE)
+    assert all(b"rosalind" not in one.read_bytes() for one in spool_file.parent.glob(f"{spool_file.name}*"))
+
+
 def test_the_spooled_copy_keeps_its_format(tmp_path: Path, tables: Tables) -> None:
     old = {b"text": b"subject,role,until\nanna,nurse,\nbea,nurse,\n", b"read at": b"9"}
     tables.put(TABLE, old)
