@@ -16,6 +16,13 @@ def test_a_generated_case_keeps_the_properties(mode, seed):
     assert not result.new, explain(result)
 
 
+def test_an_export_says_whose_chart_has_only_a_partners_records():
+    result = run_seed("vaults", 6)
+    assert not result.new, explain(result)
+    issues = [issue for one in result.judge.transcript.exchanges for issue in one.issues]
+    assert ("warning", "Patient/bob") in {(one["severity"], one.get("diagnostics")) for one in issues}
+
+
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(one, marks=pytest.mark.extended("privacy")) for one in range(1, 10))]
 )

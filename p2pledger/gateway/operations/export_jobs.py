@@ -175,7 +175,10 @@ class _Job:
         await self.output.finish(ExportManifest(order.request, self._transaction_ms, (), purpose, groups))
 
     async def _write(self, patient: str, released: Released) -> None:
-        await self.output.add(NO_PATIENT, _warning_lines(issues_of(released.warnings)))
+        # Warnings are served whatever she restricts later, so they name her only if the reader has.
+        is_named = not self.order.is_for_cohort and patient in self.order.patients
+        about = {"diagnostics": f"Patient/{patient}"} if is_named else {}
+        await self.output.add(NO_PATIENT, _warning_lines([one | about for one in issues_of(released.warnings)]))
         await self.output.add(
             patient, [line for one in (*released.matches, *released.included) for line in _lines(one)]
         )
