@@ -18,6 +18,7 @@ from tests.privacy.oracle.properties import (
     nothing_forbidden,
     nothing_missing,
     pages,
+    sources,
     writes,
 )
 from tests.privacy.oracle.steps import Case
@@ -32,6 +33,7 @@ _CHECKS = (
     messages.check,
     pages.check,
     exports.check,
+    sources.check,
 )
 
 

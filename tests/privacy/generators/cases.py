@@ -20,12 +20,15 @@ from tests.privacy.generators.scenes import (
     blackout,
     broken_lookups,
     crowd,
+    damaged_vault,
     failing_server,
     feed,
     hung,
     last_minute,
     long_chart,
+    long_partner,
     night_shift,
+    partners,
     protection,
     read_only,
     relapse,
@@ -43,6 +46,7 @@ from tests.privacy.oracle.steps import Ask, Case, Restart
 
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
+SCENES |= {"partners": partners, "damaged-vault": damaged_vault, "long-partner": long_partner}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
 SCENES |= {"sequels": sequels, "broken-lookups": broken_lookups, "last-minute": last_minute}

@@ -38,6 +38,7 @@ from tests.privacy.harness import addresses
 from tests.privacy.harness.custodian import Custodian
 from tests.privacy.harness.machine import HOST, PROCESS, Machine, now_s
 from tests.privacy.harness.resources import NATIONAL
+from tests.privacy.harness.vault_faults import replica_address
 from tests.privacy.oracle.readers import SERVICE, Caller, RoleLimits
 from tests.privacy.oracle.records import OURS, THEIRS
 from tests.privacy.oracle.resource_types import PATIENT_ELEMENTS
@@ -126,6 +127,8 @@ def hospital_gateway(
         people, identifiers = ("", (NATIONAL,)) if settings.finds_by_identifier else (addresses.THEIR_PATIENTS, ())
         is_merged, name = settings.mode == "merged", other.home.card.name
         sources["remotes"] = [RemoteGateway(THEIRS, other.organisation, base, people, name, is_merged, identifiers)]
+    if settings.has_replica:
+        sources["failover_replicas"] = {other.organisation: replica_address(own)}
     config = validate_config(_settings_file(settings, own.site, port), "the privacy test")
     setup = GatewaySetup(folder, config, own.home.founding, own.home.card, nodes, own.address, now_s=now_s, **sources)
     if settings.has_spool:

@@ -24,11 +24,12 @@ from tests.privacy.harness.custodian import Custodian, set_read_only, version_id
 from tests.privacy.harness.machine import Machine, now_s
 from tests.privacy.harness.patients import Patients
 from tests.privacy.harness.upstream import UpstreamServer
+from tests.privacy.harness.vault_faults import Damage, start_replica
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.readers import CARER, SERVICE
 from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
-from tests.privacy.oracle.state import MANNERS, MODES, PARTIAL_OUTAGES, Outage, Service, State
+from tests.privacy.oracle.state import DAMAGE, MANNERS, MODES, PARTIAL_OUTAGES, SPARED_SITES, Outage, Service, State
 from tests.privacy.oracle.transcript import Notification
 
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
@@ -69,6 +70,7 @@ class Installation:
         self.notifications: list[Notification] = []
         self.places: dict[tuple[str, int], RecordRef] = {}
         """Where each version of a record is in a vault, by id and version."""
+        self._damage = Damage(self.custodians.values())
         self.vault_ids: dict[str, str] = {}
         """The ids that a vault gave to the records that were created through the gateway."""
 
@@ -94,6 +96,8 @@ class Installation:
         for chart in self.state.charts:
             await self._admit(chart)
         await self._store(self.state.records)
+        if settings.has_replica:
+            await start_replica(nursery, self._folder, ours, self.custodians[THEIRS], keys[OURS], lambda: self.state)
         if settings.mode == "wallet":
             owner = self.patients[OURS].keys[self.state.charts[0].id]
             self.gateways = [gateway.wallet_gateway(self._machine, folders[OURS], nodes, ours, owner)]
@@ -156,6 +160,8 @@ class Installation:
                         set_read_only(path, is_read_only="copies" in self.state.outages)
                 if self.state.outages and before.outages <= {*PARTIAL_OUTAGES, *MANNERS}:
                     return  # The FHIR server has kept its connections.
+                if before.outages and (before.outages <= DAMAGE or before.outages & SPARED_SITES.keys()):
+                    return  # So has the vault service.
                 if before.outages - self.state.outages:
                     await self._recover()
             case steps.Stop(services):
@@ -246,6 +252,9 @@ class Installation:
         if chart.site == THEIRS and is_known_here and not self.settings.finds_by_identifier:
             name, theirs = chart.id if self.settings.mode == "at" else chart.person, self.custodians[THEIRS]
             self.custodians[OURS].list_patient(addresses.THEIR_PATIENTS, name, theirs, theirs.pid(chart.id))
+        if chart.mistaken_for and not self.settings.finds_by_identifier:
+            name, theirs = chart.mistaken_for, self.custodians[THEIRS]
+            self.custodians[OURS].list_patient(addresses.THEIR_PATIENTS, name, theirs, theirs.pid(chart.id))
 
     async def _enrolled(self, chart: str) -> Patients:
         """Return the patients of a chart's hospital, once this one is among them."""
@@ -312,6 +321,9 @@ class Installation:
         for server in self.servers.values():
             server.outage = min(outages & {"upstream", "wrong patient", *PARTIAL_OUTAGES}, default=None)
             server.manner = min(outages & MANNERS, default=None)
+        for site in (site for word, site in SPARED_SITES.items() if word in outages and site in self.servers):
+            self.servers[site].outage = self.servers[site].manner = None
+        self._damage.set(outages & DAMAGE, [self.places[x] for x in self.settings.fragile if x in self.places])
         for one in self.gateways:
             one.fail_writes(outages)
         self.custodians[OURS].set_read_only(is_read_only="custodian's database" in outages)
@@ -320,6 +332,7 @@ class Installation:
             "all nodes": addresses.NODE_PORTS,
             "gateway's nodes": addresses.NODE_PORTS,
             "custodian": [addresses.CUSTODIAN_PORTS[THEIRS if self.settings.mode == "at" else OURS]],
+            "their custodian": [addresses.CUSTODIAN_PORTS[THEIRS]],
             "other member": [addresses.GATEWAY_PORTS[THEIRS], addresses.CUSTODIAN_PORTS[THEIRS]],
         }
         self._machine.reconnect()

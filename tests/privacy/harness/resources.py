@@ -81,6 +81,8 @@ def patient(record: Record, chart: Chart, merges: Sequence[Merge]) -> Resource:
     """Return a Patient with the links that stand for its merges. One of its identifiers is its marker."""
     found = resource(record, "", "") | {"name": [{"family": FAMILY_NAME}], "birthDate": "1980-02-03"}
     numbers = {CHART_NUMBERS: chart.id, NATIONAL: chart.person, "urn:example:insurance": record.marker}
+    if chart.mistaken_for:
+        found["birthDate"], numbers[NATIONAL] = "1955-06-07", chart.mistaken_for
     found["identifier"] = [{"system": system, "value": value} for system, value in numbers.items()]
     for merge in (one for one in merges if not one.has_vanished):
         if chart.id == merge.survivor and merge.how in ("links", "survivor's link"):

@@ -35,8 +35,10 @@ from tests.privacy.harness.machine import now_s
 from tests.privacy.oracle.queries import Open
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS
+from tests.privacy.oracle.state import DAMAGE
 
 _WINDOWS = (RecordWindow(CLASSES, (), 0, 100),)
+_DAMAGED = (Code.E_NOT_FOUND, Code.E_COMMIT_MISMATCH)
 
 
 async def open_chart(installation: Installation, caller: Caller, query: Open) -> web.Response:
@@ -55,10 +57,13 @@ async def open_chart(installation: Installation, caller: Caller, query: Open) ->
             ]()
         except (Rejected, Refused) as error:
             statuses = {Code.E_QUOTA: 429, Code.E_STALE: 503, Code.E_BUSY: 503}
+            statuses |= dict.fromkeys(_DAMAGED if installation.state.outages & DAMAGE else (), 503)
             return web.Response(statuses.get(error.code, 403), error.code.name.encode())
         except (Unavailable, trio.TooSlowError):
             return web.Response(503)
     entries = [{"resource": json.loads(data)} for data in sorted(one.data for one in records)]
+    if reader.is_limited and installation.state.outages & DAMAGE:
+        entries.append({"resource": {"resourceType": "OperationOutcome", "issue": [{"severity": "warning"}]}})
     return web.Response.of({"resourceType": "Bundle", "entry": entries}) if entries else web.Response(403)
 
 
@@ -70,10 +75,13 @@ class _Reader:
     pid: bytes
     purpose: str
     role: RoleLimits
+    is_limited: bool = False
+    """Whether the console would refrain from calling the chart complete."""
 
     async def console(self) -> list[OpenedRecord]:
         page = await self._ask(ListSummaryPage(self.keys.organisation, self.pid, self.purpose, _WINDOWS), PageReply)
         found, page = [], page_within(self.role, page)
+        self.is_limited = any(one.coverage != "full" for one in page.windows)
         for part in (RequestableRecords.of(self.pid, self.custodian.organisation, one) for one in page.parts):
             ticket = await self._access(part.index, card=part.card, declared=part.declared, by_name=part.by_name)
             assert ticket is not None, "the vault has listed records that the chain denies"

@@ -30,6 +30,8 @@ class Chart:
     has_wallet: bool = True
     """If not, the hospital enrols the patient, and can record paper forms until she claims the chart."""
     has_emergency_summary: bool = False
+    mistaken_for: str | None = None
+    """A patient of ours, born on another day, whose national number and row in our identifier table this chart has."""
 
     @property
     def marker(self) -> str:

@@ -29,6 +29,8 @@ Outage = Literal[
     "later pages", "Patient", "Observation", "Encounter", "DiagnosticReport", "Condition", "Practitioner",
     "ServiceRequest", "Medication", "Binary", "PractitionerRole", "searches by reference",
     "slowly", "only in searches", "with 404",
+    "only here", "only there", "their custodian", "lost files", "altered files", "lost batches", "altered manifests",
+    "unchecked restore",
 ]  # fmt: skip
 """With `gateway's nodes`, only the vault service reaches them. A full `disk` stops the gateway's access details, and
 `database` everything that it writes, for which a gateway may have a spool. The `custodian's database` and the `copies`
@@ -40,6 +42,13 @@ MANNERS = frozenset({"slowly", "only in searches", "with 404"})
 """How a type can fail, other than with status 500 for every request. Only searches get the 404."""
 PARTIAL_OUTAGES = (*FAILING_TYPES, "later pages", "incomplete", "lookups", "searches by reference")
 """The outages in which the upstream server answers only some requests, so that a lookup of labels can fail."""
+SPARED_SITES = {"only here": THEIRS, "only there": OURS}
+"""The upstream servers of both hospitals fail together, unless an outage has one of these words."""
+DAMAGE = frozenset({"lost files", "altered files", "lost batches", "altered manifests", "unchecked restore"})
+"""What can happen in a vault to the versions in `Settings.fragile`. The end of the outage repairs them.
+
+An `unchecked restore` has lost their batches too, but the vault service has yet to find out which.
+"""
 NO_DECISIONS = frozenset({"quorum", "all nodes", "gateway's nodes"})
 """The outages in which the gateway gets no decision from the chain."""
 Service = Literal["gateway", "custodian", "node"]
@@ -79,6 +88,10 @@ class Settings:
     """The vendor whose mock stands in front of the upstream servers, if any."""
     gateways: int = 1
     """A second gateway of ours has the same staff secret and a store of its own, and knows every node."""
+    has_replica: bool = False
+    """Whether we keep a failover replica of the other member's vault."""
+    fragile: tuple[tuple[str, int], ...] = ()
+    """The id and version of each record that `DAMAGE` hits."""
     has_spool: bool = False
     quota: int = 200
     """The chain's `refusals_max`."""

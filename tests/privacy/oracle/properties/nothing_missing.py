@@ -58,6 +58,10 @@ def _failing_types(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         return
     is_summary = isinstance(exchange.query, queries.Summary)
     told = exchange.text if is_summary else str(exchange.issues)
+    if "only there" in exchange.state.outages:  # Another gateway can only report that its results are incomplete.
+        if "Patient" in exchange.state.outages and not _has_warning(exchange):
+            yield _finding("no warning about unknown merges", exchange)
+        return
     if "Patient" in exchange.state.outages and "recent merge" not in told:
         yield _finding("no warning about unknown merges", exchange)
     wanted = judge.matches(exchange) | judge.included(exchange, exchange.shown)
@@ -165,7 +169,7 @@ def _has_warning(exchange: Exchange) -> bool:
     if isinstance(exchange.query, queries.Summary) and exchange.status == 200:
         return any(
             words in exchange.text
-            for words in ("could not", "may be missing", "incomplete", "not answer", "not included")
+            for words in ("could not", "may be missing", "incomplete", "not answer", "not included", "from a copy")
         )
     has_header = any(name == "warning" and "left out" in text for one in exchange.replies for name, text in one.headers)
     return (
@@ -219,7 +223,7 @@ def _closed_by_merge(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     is_plain = isinstance(query, queries.Search | queries.Everything) and not getattr(query, "join", None)
     if not (is_plain and exchange.state.merges and exchange.status == 200) or _has_warning(exchange):
         return
-    for record in (one for one, need in judge.matches(exchange).items() if need is DUE and one.site == OURS):
+    for record in (one for one, need in judge.matches(exchange).items() if need is DUE and _can_warn(exchange, one)):
         is_withheld = record.chart and judge.verdict(exchange, record) is NO and not views[-1].labels(record).possible
         if is_withheld and all(one.without_closing(record).may_see(caller, record, "s") is YES for one in views):
             yield _finding("withheld in silence", exchange, record)
@@ -233,7 +237,7 @@ def _in_doubt(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         return
     if any(one.only for one in state.consents):  # A narrow permission withholds nothing: it only adds.
         return
-    for record in (one for one, need in judge.matches(exchange).items() if need is DUE and one.site == OURS):
+    for record in (one for one, need in judge.matches(exchange).items() if need is DUE and _can_warn(exchange, one)):
         origins = (one for one in record.links if one.element in ("encounter", "author") and one.by == "number")
         unknown = [one for one in origins if one.target not in state.current]
         if unknown and record not in exchange.shown and judge.verdict(exchange, record) is EITHER:
@@ -242,6 +246,11 @@ def _in_doubt(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             views = (Access(replace(one.state, records=records)) for one in judge.views(exchange))
             if all(one.may_see(exchange.ask.caller, clear, "s") is YES for one in views):
                 yield _finding("withheld in silence", exchange, record)
+
+
+def _can_warn(exchange: Exchange, record: Record) -> bool:
+    """A gateway of release 0.2.0 takes no warnings."""
+    return record.site == OURS or not exchange.state.settings.other_is_old
 
 
 def _may_lack_a_source(exchange: Exchange) -> bool:
