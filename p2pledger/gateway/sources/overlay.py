@@ -297,8 +297,8 @@ class OverlayReader:
         passes each as `fetched` in place of the search's results.
         """
         requester = await self.authoriser.requester(query)
-        others, warnings = await self.authoriser.merged_with_warnings(query, requester, patient)
-        warnings += await self.authoriser.merge_warnings(query, requester, others if fetched is None else ())
+        others, doubts = await self.authoriser.merged_with_warnings(query, requester, patient)
+        warnings = doubts + await self.authoriser.merge_warnings(query, requester, others if fetched is None else ())
         merged, is_alone = others, fetched is not None or tuple(resource_types) == ("Patient",)
         if tuple(resource_types) != ("Patient",) and query.is_about(patient):
             unrecorded = self.authoriser.directory.unrecorded
@@ -307,7 +307,7 @@ class OverlayReader:
         if is_alone:
             others = ()
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.
-            others, warnings = (), [MERGED_NOT_COVERED]
+            others, warnings = (), [*doubts, MERGED_NOT_COVERED]
 
         upstream = self.upstream.skipping_outages(warnings) if query.is_emergency_read else self.upstream
         fetch = PageFetch(upstream, self.locator.hints, resource_types, (patient, *others), parameters, part, fetched)
