@@ -58,6 +58,7 @@ NO_SERVICE = Fault(
     503, "transient", "The vault service, its database or the ledger is unavailable. Try again shortly.", retry_s=10
 )
 """The vault service reports all of these with one code, so only the logs say which it is."""
+DAMAGED_RECORD = Fault(503, "transient", "A stored record that this request needs is lost or damaged.", retry_s=10)
 LOST_DUPLICATE = Fault(
     503,
     "transient",
@@ -114,6 +115,8 @@ def fault_of(error: BaseException) -> Fault:
         case Refused() | Rejected():
             if error.code is Code.E_INTERNAL:  # A service that has failed has not said that the patient refuses.
                 return NO_SERVICE
+            if error.code is Code.E_COMMIT_MISMATCH:
+                return DAMAGED_RECORD
             if error.code in (Code.E_BUSY, Code.E_QUOTA):
                 return BUSY if error.code is Code.E_BUSY else DENIED
             return NO_LEDGER if error.code in (Code.E_NONCE, Code.E_TX_EXPIRED, Code.E_STALE) else DENIED

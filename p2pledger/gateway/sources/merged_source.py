@@ -13,7 +13,7 @@ from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
-from p2pledger.gateway.errors import INTERNAL_ERROR, LOST_PATIENT, TOO_SLOW, fault_of
+from p2pledger.gateway.errors import DAMAGED_RECORD, INTERNAL_ERROR, LOST_PATIENT, TOO_SLOW, fault_of
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY
 from p2pledger.gateway.search.paging import WHOLE, Slice
@@ -205,6 +205,8 @@ def _reason(fault: Fault, source: ChartSource) -> str:
         return "it has a patient with the same identifier, but cannot confirm that this is the same person"
     if fault is LOST_PATIENT:
         return "a restore has lost the ids of some patients, so her chart may not be found yet"
+    if fault is DAMAGED_RECORD:
+        return "one of its stored records is lost or damaged"
     if fault is CANNOT_COSIGN:
         return "its release cannot take a second signature, so ask again without one"
     if fault.status == 400:

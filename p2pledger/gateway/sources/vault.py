@@ -22,7 +22,15 @@ from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN, requester_of
 from p2pledger.gateway.disclosure.timing import DecisionTiming
-from p2pledger.gateway.errors import LOST_PATIENT, NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND
+from p2pledger.gateway.errors import (
+    DAMAGED_RECORD,
+    LOST_PATIENT,
+    NEEDS_PATIENT,
+    NO_LEDGER,
+    NO_METHOD,
+    NOT_FOUND,
+    fault_of,
+)
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.labels.stays import like_reduced
 from p2pledger.gateway.people.directory import PeopleDirectory
@@ -90,6 +98,7 @@ from p2pledger.service.http.errors import Fault, RequestError
 
 T = TypeVar("T")
 _FROM_A_COPY = "may come from a copy, which can lack the newest, and withholds any that a restriction might cover"
+_DAMAGED = "may be missing, because a stored record there is lost or damaged"
 _PARTLY_OPEN = "Records are missing, because this chart takes several accesses, and some were denied."
 _NO_PATIENT = "This patient is registered, but the vault has no Patient record of hers that you may see."
 _NO_LAST_UPDATED = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
@@ -452,7 +461,16 @@ class VaultReader:
     ) -> Page:
         """Search a patient's records at all custodians, newest first. Refuse if the reader may see nothing."""
         self.locator.note_current(query, patient)
-        return await _with_retry(lambda: self._search(query, resource_types, patient, parameters, part))
+        try:
+            return await _with_retry(lambda: self._search(query, resource_types, patient, parameters, part))
+        except (RequestError, Rejected, ExceptionGroup) as error:
+            others = ", ".join(vault.name for vault in self.vaults if vault.is_foreign)
+            if fault_of(error) is DAMAGED_RECORD and others:  # Another member's damage must not close our own chart.
+                ours = replace(self, vaults=[vault for vault in self.vaults if not vault.is_foreign])
+                with suppress(RequestError):
+                    page = await ours.search(query, resource_types, patient, parameters, part)
+                    return replace(page.with_warnings([f"Records of {others} {_DAMAGED}."]), is_merged=True)
+            raise
 
     async def _search(
         self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
@@ -886,7 +904,12 @@ async def _with_retry(read: Callable[[], Awaitable[T]]) -> T:
     except Rejected as error:
         if error.code is not Code.E_SUPERSEDED:
             raise
-    return await read()
+    try:
+        return await read()
+    except Rejected as error:
+        if error.code is Code.E_SUPERSEDED:  # The vault still lists the old version, so it lacks the new one.
+            raise RequestError(DAMAGED_RECORD) from error
+        raise
 
 
 def _item(one: Readable, patient: str, opened: OpenedRecord) -> ExtractedResource | None:

@@ -22,7 +22,7 @@ from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.leases.lease import NO_VERDICT
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.disclosure.prediction import PatientChart
-from p2pledger.gateway.errors import NO_LEDGER
+from p2pledger.gateway.errors import DAMAGED_RECORD, NO_LEDGER
 from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
@@ -415,7 +415,8 @@ class VaultSessions:
     async def open(self, requester: Requester, wanted: Sequence[Readable]) -> list[OpenedRecord]:
         """Decrypt records, verify them against their commitments, and return them in order.
 
-        Raise Rejected or Unavailable. A rejection ends the session, so the reader's next request asks the chain again.
+        Raise Rejected, Unavailable, or DAMAGED_RECORD if the vault has lost one. A rejection ends the session, so the
+        reader's next request asks the chain again.
         """
         found = dict[RecordRef, OpenedRecord]()
         tickets = {one.ticket.access_id: one for one in wanted}
@@ -423,9 +424,13 @@ class VaultSessions:
             refs = [one.record.ref for one in wanted if one.ticket.access_id == access_id]
             try:
                 opened = await self._batches.read(access_id, refs, partial(self._read, requester, first))
-            except Rejected:
+            except Rejected as error:
                 self._end_sessions(access_id)
-                raise
+                if error.code not in (Code.E_NOT_FOUND, Code.E_COMMIT_MISMATCH):
+                    raise
+                for ref in refs:  # A record is cached before it is verified, and must not outlast a repair.
+                    self._cache.pop(ref, None)
+                raise RequestError(DAMAGED_RECORD) from error
             found.update((one.ref, one) for one in opened)
         return [found[one.record.ref] for one in wanted]
 
