@@ -14,7 +14,7 @@ _LENGTH = 290
 
 
 def generate(random: Random, seed: int) -> Stage:
-    settings = settings_for(random, mode="merged", leases="trusting", page=100)
+    settings = settings_for(random, mode="merged", leases="trusting", page=100, records_max=220)
     stage = two_hospitals(random, settings, ("ann",), ("ann",))
     short, long = (there("ann"), there("ann-twin"))[:: 1 if seed % 2 else -1]
     for place in range(_LENGTH):
@@ -23,5 +23,5 @@ def generate(random: Random, seed: int) -> Stage:
         stage.add("Observation", chart, label, day=str(date(2023, 1, 1) + timedelta(place)))
     merge_there(stage, "ann")
     stage.do(A_SECOND)
-    stage.ask(DOCTOR, Search("Observation", "ann", shape=(("_count", "60"), ("_sort", "-date"))))
+    stage.ask(DOCTOR, Search("Observation", "ann", shape=(("_count", "60"), ("_sort", "-date"), ("_total", "none"))))
     return stage
