@@ -20,6 +20,7 @@ from tests.privacy.oracle.properties import (
     nothing_forbidden,
     nothing_missing,
     pages,
+    sources,
     writes,
 )
 from tests.privacy.oracle.steps import Case
@@ -34,6 +35,7 @@ _CHECKS = (
     messages.check,
     pages.check,
     exports.check,
+    sources.check,
 )
 
 

@@ -20,6 +20,7 @@ from tests.privacy.generators.scenes import (
     blackout,
     broken_lookups,
     crowd,
+    damaged_vault,
     desks,
     failing_server,
     feed,
@@ -29,7 +30,9 @@ from tests.privacy.generators.scenes import (
     last_minute,
     letters,
     long_chart,
+    long_partner,
     night_shift,
+    partners,
     protection,
     read_only,
     relapse,
@@ -49,6 +52,7 @@ from tests.privacy.oracle.steps import Ask, Case, Restart
 
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
+SCENES |= {"partners": partners, "damaged-vault": damaged_vault, "long-partner": long_partner}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
 SCENES |= {"letters": letters, "retries": retries, "transfers": transfers, "desks": desks}
