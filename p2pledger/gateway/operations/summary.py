@@ -34,7 +34,7 @@ from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.time_limits import time_left_s
 from p2pledger.gateway.upstream.client import is_outage, responses_within
-from p2pledger.gateway.upstream.notices import outage_warning
+from p2pledger.gateway.upstream.notices import incomplete_warning, outage_warning
 from p2pledger.health.fhir.clinical.codes import CODES, LOINC, SNOMED
 from p2pledger.health.fhir.clinical.documents import QUOTED
 from p2pledger.health.fhir.clinical.elements import text
@@ -226,7 +226,8 @@ class SummaryRecords:
                 await included.add_by_id(records, wanted, self.patient)
             except RequestError as failure:
                 return _Found((), [_FAILED] if is_outage(failure) else [])
-            return _Found((), [_FAILED] if outage_warning(kind) in included.warnings else [])
+            has_failed = outage_warning(kind) in included.warnings or incomplete_warning(kind) in included.warnings
+            return _Found((), [_FAILED] if has_failed else [])
         return _Found((), [_FAILED])
 
     def _products(self, included: IncludedRecords, records: Sequence[GrantedRecord]) -> dict[str, GrantedRecord]:

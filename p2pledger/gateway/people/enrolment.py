@@ -15,7 +15,7 @@ import structlog
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.patients.details import Demographics, is_placeholder
-from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.merge_links import (
     MERGE_LINKS,
@@ -336,7 +336,10 @@ class UpstreamPatients:
                 raise
             return None
         found = (one.derived(entry_of, self.upstream.base) for one in page.items if one.resource_type == "Patient")
-        return self._note_seen([one for one in found if is_fhir_id(one.id)])
+        entries = self._note_seen([one for one in found if is_fhir_id(one.id)])
+        if page.is_incomplete:  # The missing Patient could be a duplicate, whose restrictions must apply.
+            raise RequestError(NO_UPSTREAM)
+        return entries
 
     async def _entries(self, patients: Sequence[str]) -> list[DetailedEntry]:
         found = [await self.read(one) for one in patients]

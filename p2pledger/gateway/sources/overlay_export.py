@@ -32,7 +32,7 @@ from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult
-from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.gateway.upstream.notices import failures_among, outage_warning
 from p2pledger.health.fhir.directory_types import DIRECTORY
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.service.http.errors import Fault, RequestError
@@ -191,10 +191,14 @@ class OverlayExport:
 
     async def _types(self, task: ExportTask, source: str) -> list[str]:
         """Return the task's chart or directory types, without those that the upstream server does not have."""
-        listed = []
-        with suppress(RequestError):  # Without a CapabilityStatement, try every type.
-            listed = [*values_at(await self._upstream.capabilities(), ["rest", "resource", "type"])]
+        listed = await self._listed_types()  # Without a CapabilityStatement, try every type.
         return [name for name in task.types if OVERLAY.types[name].source == source and (name in listed or not listed)]
+
+    async def _listed_types(self) -> list[str]:
+        """Return the types in the upstream server's CapabilityStatement, or none if that cannot be fetched."""
+        with suppress(RequestError):
+            return [*values_at(await self._upstream.capabilities(), ["rest", "resource", "type"])]
+        return []
 
     async def _fetch(
         self, task: ExportTask, resource_type: str, patient_filters: Sequence[tuple[str, str]], batch: "_Batch"
@@ -204,7 +208,10 @@ class OverlayExport:
         changed += [] if task.criteria.until is None else [("_lastUpdated", f"lt{task.criteria.until}")]
         for parameters in task.criteria.searches(resource_type):
             try:
-                await self._each_page(task, resource_type, [*patient_filters, *changed, *parameters], batch.add)
+                filters = [*patient_filters, *changed, *parameters]
+                is_found = await self._each_page(task, resource_type, filters, batch.add)
+                if not is_found and resource_type in await self._listed_types():  # Otherwise it has no such type.
+                    batch.warnings.append(outage_warning(resource_type))
             except RequestError as failure:
                 if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                     raise
@@ -212,14 +219,15 @@ class OverlayExport:
 
     async def _each_page(
         self, task: ExportTask, resource_type: str, parameters: Sequence[tuple[str, str]], handle_page: _PageHandler
-    ) -> None:
+    ) -> bool:
+        """Pass each page of a search to the handler. Return False if the server answers the search with 404."""
         page: ResultPage | None
         try:
             page = await task.attempt(partial(self._upstream.first_page, (resource_type,), parameters))
         except RequestError as failure:
             if failure.fault is not NOT_FOUND:
                 raise
-            return  # The server does not have this type.
+            return False
         if page is not None and page.searched_at is not None:
             with suppress(RequestError):  # The time is malformed, so the gateway's own clock has to do.
                 task.note_search_time(int(search_range(page.searched_at)[0]))
@@ -228,6 +236,7 @@ class OverlayExport:
                 raise RequestError(WRONG_PATIENT)
             await handle_page(page)
             page = await task.attempt(partial(self._upstream.next_page, page))
+        return True
 
     async def still_allowed(
         self, query: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]

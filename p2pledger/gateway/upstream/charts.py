@@ -183,7 +183,7 @@ async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name,
 async def _with_ids(upstream: Upstream, resource_type: str, ids: str) -> list[ExtractedResource]:
     """Search for a comma-separated list of ids, or read each record if the server cannot search by id."""
     try:
-        return (await upstream.find((resource_type,), [("_id", ids)])).items
+        return await upstream.search((resource_type,), [("_id", ids)])
     except RequestError as failure:
         if failure.fault is not SEARCH_REFUSED:
             raise

@@ -6,7 +6,7 @@ import httpx2
 import pytest
 import trio
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import JSONResponse, Response
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from p2pledger.gateway.upstream import client
@@ -14,6 +14,8 @@ from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import LINKS_UNKNOWN, outage_warning
 from p2pledger.service.http.client import client as http_client
 from tests.unit.gateway.enrolling import hospital_in, link, person
+from tests.unit.gateway.operations.test_bulk_data import manifest_of
+from tests.unit.gateway.operations.test_export import lines
 from tests.unit.gateway.operations.test_summary import prescription
 from tests.unit.gateway.people.test_enrolment import object_with_wallet
 from tests.unit.gateway.place import HospitalServer, ids
@@ -167,3 +169,73 @@ async def test_a_type_that_hangs_costs_an_emergency_summary_no_other_type(tmp_pa
             answer = await hospital.in_emergency(path)
             assert {"nuts", "bypass"} <= {*ids(answer)}
             assert LINKS_UNKNOWN in answer.text
+
+
+def answering(monkeypatch, kind, response):
+    """Make the upstream server give this response to each search for one type."""
+    app = HospitalServer.app
+
+    def half_broken(server):
+        inner = app(server)
+
+        async def answer(scope, receive, send):
+            is_broken = scope["type"] == "http" and scope["path"].endswith(f"/{kind}")
+            await (response if is_broken else inner)(scope, receive, send)
+
+        return answer
+
+    monkeypatch.setattr(HospitalServer, "app", half_broken)
+
+
+def serve(hospital, *resources):
+    hospital.place.behind.statement = {"resourceType": "CapabilityStatement", "rest": [{"resource": [*resources]}]}
+
+
+def incomplete():
+    notice = {"resourceType": "OperationOutcome", "issue": [{"severity": "warning", "code": "incomplete"}]}
+    entry = {"resource": notice, "search": {"mode": "outcome"}}
+    return JSONResponse({"resourceType": "Bundle", "type": "searchset", "entry": [entry]})
+
+
+@pytest.mark.slow
+async def test_an_export_says_that_it_lacks_a_listed_type_whose_search_is_not_found(tmp_path, monkeypatch):
+    answering(monkeypatch, "Observation", Response(status_code=404))
+    async with hospital_in(tmp_path, monkeypatch) as hospital:
+        serve(hospital, {"type": "Patient"}, {"type": "Observation"})
+        hospital.has("ann")
+        manifest = await manifest_of(hospital.place, "Patient/ann/$export?_type=Patient,Observation")
+        (errors,) = manifest["error"]
+        assert outage_warning("Observation") in str(await lines(hospital.place, errors))
+
+
+@pytest.mark.slow
+async def test_a_list_fails_if_the_visits_of_its_tasks_are_found_only_in_part(tmp_path, monkeypatch):
+    answering(monkeypatch, "Encounter", incomplete())
+    async with hospital_in(tmp_path, monkeypatch) as hospital:
+        hospital.has("ann")
+        hospital.place.behind.put({"resourceType": "Encounter", "id": "stay", "subject": ANN})
+        hospital.place.behind.put({"resourceType": "Task", "id": "call", "focus": {"reference": "Encounter/stay"}})
+        assert (await hospital.place.get("Task?_id=call")).status_code == 502
+
+
+@pytest.mark.slow
+async def test_a_summary_says_that_its_medicines_were_found_only_in_part(tmp_path, monkeypatch):
+    answering(monkeypatch, "Medication", incomplete())
+    async with hospital_in(tmp_path, monkeypatch) as hospital:
+        hospital.has("ann")
+        hospital.place.behind.put({"resourceType": "Medication", "id": "drug"})
+        hospital.place.behind.put(prescription("Medication/drug") | {"subject": ANN})
+        composition = (await hospital.place.get(SUMMARY)).json()["entry"][0]["resource"]
+        (medicines,) = (one for one in composition["section"] if one["title"] == "Current medication")
+        assert "could not be retrieved" in medicines["text"]["div"]
+
+
+@pytest.mark.slow
+async def test_a_chart_stays_closed_if_the_search_for_its_duplicates_has_partly_failed(tmp_path, monkeypatch):
+    answering(monkeypatch, "Patient", incomplete())
+    async with hospital_in(tmp_path, monkeypatch) as hospital:
+        serve(hospital, {"type": "Patient", "searchParam": [{"name": "link"}]}, {"type": "Observation"})
+        object_with_wallet(hospital, "twin")
+        hospital.has("ann")
+        hospital.place.behind.put(person("twin", link=[link("replaced-by", "ann")]))
+        assert (await hospital.pulses("ann")).status_code == 502
