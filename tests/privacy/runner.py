@@ -11,6 +11,7 @@ from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.known_faults import FAULTS, Fault
 from tests.privacy.oracle.properties import (
     exports,
+    lists,
     logged,
     messages,
     no_difference,
@@ -32,6 +33,7 @@ _CHECKS = (
     messages.check,
     pages.check,
     exports.check,
+    lists.check,
 )
 
 

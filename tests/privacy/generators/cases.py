@@ -19,9 +19,11 @@ from tests.privacy.generators.scenes import (
     bad_files,
     blackout,
     broken_lookups,
+    cohorts,
     crowd,
     failing_server,
     feed,
+    half_answers,
     hung,
     last_minute,
     long_chart,
@@ -31,7 +33,9 @@ from tests.privacy.generators.scenes import (
     relapse,
     review,
     sequels,
+    short_pages,
     stays,
+    strays,
     vault_feed,
     vault_ways,
 )
@@ -45,6 +49,7 @@ SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "l
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
+SCENES |= {"half-answers": half_answers, "strays": strays, "cohorts": cohorts, "short-pages": short_pages}
 SCENES |= {"sequels": sequels, "broken-lookups": broken_lookups, "last-minute": last_minute}
 
 

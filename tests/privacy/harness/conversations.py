@@ -187,7 +187,9 @@ class Conversation:
         paths = {"listed": "Patient/", "patients": "Patient/", "system": "", "group": f"{export.group}/"}
         path = f"Patient/{export.patients[0]}/" if export.level == "patient" else paths[export.level]
         types = f"?_type={','.join(export.types)}" * bool(export.types)
+        types += f"{'&' if types else '?'}{urlencode(export.shape)}" * bool(export.shape)
         named = [{"reference": f"Patient/{one}"} for one in export.patients if export.level == "listed"]
+        named += [{"reference": f"Patient/{one}"} for one in export.patients if export.level == "group"]
         body = _parameters("valueReference", named) if export.method == "POST" else None
         response = await self._send(export.method, f"{path}$export{types}", body, {"prefer": "respond-async"})
         if response.status != 202:

@@ -28,7 +28,7 @@ from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.readers import CARER, SERVICE
 from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
-from tests.privacy.oracle.state import MANNERS, MODES, PARTIAL_OUTAGES, Outage, Service, State
+from tests.privacy.oracle.state import FLAWS, MANNERS, MODES, PARTIAL_OUTAGES, Outage, Service, State
 from tests.privacy.oracle.transcript import Notification
 
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
@@ -312,6 +312,7 @@ class Installation:
         for server in self.servers.values():
             server.outage = min(outages & {"upstream", "wrong patient", *PARTIAL_OUTAGES}, default=None)
             server.manner = min(outages & MANNERS, default=None)
+            server.flaws = outages & FLAWS
         for one in self.gateways:
             one.fail_writes(outages)
         self.custodians[OURS].set_read_only(is_read_only="custodian's database" in outages)

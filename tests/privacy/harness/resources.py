@@ -1,6 +1,7 @@
 """Write the oracle's records and consents as FHIR resources."""
 
 import base64
+import json
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from typing import Any
@@ -74,6 +75,7 @@ def resource(record: Record, server: str, gateway: str) -> Resource:
         _put(found, path, _reference(link, server))
     for extension in found.get("extension", ()):
         extension["url"] = "urn:example:related"
+    found = {name: one for name, one in (found | json.loads(record.elements)).items() if one is not None}
     return found
 
 

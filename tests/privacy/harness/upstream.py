@@ -5,12 +5,14 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from copy import copy
 from datetime import datetime
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlencode
 
 import trio
 
+from tests.privacy.harness import flaws
 from tests.privacy.harness.machine import now_s
 from tests.privacy.harness.resources import Resource
 from tests.privacy.harness.web import Request, Response
@@ -50,6 +52,7 @@ class UpstreamServer:
         self._changed_s: dict[str, float] = {}
         self.outage: str | None = None
         self.manner: str | None = None
+        self.flaws: frozenset[str] = frozenset()
         self.held: trio.Event | None = None
         """While this is there and not set, whoever asks for anything but a Patient has to wait."""
         self.held_type, self.page = "", 3
@@ -79,6 +82,10 @@ class UpstreamServer:
             return Response.of({"resourceType": "CapabilityStatement", "rest": rest})
         if self.held is not None and parts[:1] != ["Patient"] and self.held_type in ("", *parts[:1]):
             await self.held.wait()
+        if self.flaws and self.outage in parts[:1]:
+            sound = copy(self)
+            sound.outage, sound.manner, sound.flaws = None, None, frozenset()
+            return await flaws.answer(self.flaws, request, sound.answer)
         if self.manner and self.outage in parts[:1]:
             return await self._fail_in_manner(parts)
         if self.outage == "searches by reference" and any(x.partition(":")[0] in _REVERSE for x, _ in parse_qsl(query)):
@@ -207,6 +214,8 @@ class UpstreamServer:
             return resource.get(name.lstrip("_")) == value
         if name == "_lastUpdated" and kind == "Patient":
             return self._changed_s[resource["id"]] >= datetime.fromisoformat(value.removeprefix("ge")).timestamp()
+        if name == "_lastUpdated":  # Only a record that is older than the case says when it has changed.
+            return ("lastUpdated" in resource["meta"]) == value.startswith("l")
         if name == "family":
             return value in _at(resource, "name.family")
         if name == "date":

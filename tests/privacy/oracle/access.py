@@ -33,6 +33,8 @@ _RELATED_TYPES = {
     "Immunization": ("ImmunizationEvaluation", "ImmunizationRecommendation"),
 }
 """The types that the exclusion of a class covers as well."""
+WORKLIST_TYPES = ("Appointment", "List", "Task")
+"""The types of which a list says that it withholds a record whose patient is not identified."""
 _EVERY_LABEL = frozenset({"PSY", "ETH", "HIV", "SDV", "R"})
 
 
@@ -79,9 +81,13 @@ class Access(Labelling):
         return self._verdicts[key]
 
     def _decide(self, caller: Caller, record: Record, actions: str) -> Verdict:
+        if record.is_unidentified or record.is_private:
+            return NO
         if not self.is_let_in(caller) or not self.is_in_scope(caller, record, actions):
             return NO
         if not caller.is_patient and not self.is_within_limits(caller, record):
+            return NO
+        if record.members and any(self.may_see(caller, self.state.current[x]) is NO for x in record.targets("target")):
             return NO
         if record.members:
             return NO if caller.purpose == "BTG" else min(self.shares(caller, record).values())
@@ -158,6 +164,8 @@ class Access(Labelling):
 
     def may_know_of(self, caller: Caller, record: Record) -> Verdict:
         """A warning may tell of a record that only some of its patients allow, or that is withheld in doubt."""
+        if record.is_unidentified and record.type in WORKLIST_TYPES and not record.label:
+            return EITHER
         verdict = self.may_see(caller, record)
         if verdict is NO and self.without_closing(record).may_see(caller, record) is not NO:
             return EITHER

@@ -5,7 +5,7 @@ from dataclasses import replace
 from enum import IntEnum
 from typing import Any
 
-from tests.privacy.oracle import queries
+from tests.privacy.oracle import criteria, queries
 from tests.privacy.oracle.access import EITHER, NO, YES, Access, Verdict
 from tests.privacy.oracle.readers import SERVICE, Caller
 from tests.privacy.oracle.records import DIRECTORY, FURTHER_DIRECTORY, OURS, THEIRS, Record
@@ -117,6 +117,9 @@ class Oracle(Access):
     def matches(self, caller: Caller, query: queries.Query, located: Collection[str] = ()) -> Needs:
         """Return the records that a query asks for. `located` are those that the caller's searches have shown."""
         match query:
+            case queries.Export(shape=shape) | queries.Everything(shape=shape) if criteria.narrows(shape):
+                found = self.matches(caller, replace(query, shape=()))
+                return {one: need for one, need in found.items() if criteria.selects(shape, one)}
             case queries.Search(latest=int(most)):
                 return self._latest(caller, self.matches(caller, replace(query, latest=None)), most)
             case queries.Read(meta_by=str()):
@@ -306,6 +309,9 @@ class Oracle(Access):
 
     def _need_beside(self, caller: Caller, query: queries.Query, record: Record) -> Need:
         settings = self.state.settings
+        is_for_one = caller.purpose == "BTG" and getattr(query, "patient", None) and settings.mode == "overlay"
+        if is_for_one and record.chart and record.chart not in self.charts_searched(caller, query.patient):
+            return OPTIONAL  # The glass is broken for one patient.
         if record.chart is None and record.site == THEIRS and (settings.mode == "at" or settings.other_is_old):
             return OPTIONAL
         if isinstance(query, queries.Search) and query.revinclude and not self.scopes(caller, query.revinclude[0], "s"):
@@ -332,6 +338,7 @@ class Oracle(Access):
         group = self.state.current.get(export.group)
         members = [x for one in self._with_inner_groups(group) for x in one.members] if group else None
         patients = export.patients or ([one.id for one in self.state.charts] if members is None else members)
+        patients = [one for one in patients if members is None or one in members]
         is_allowed = all(self.scopes(caller, one, "s") for one in export.types) and {
             "patient": True,
             "listed": not caller.patient,

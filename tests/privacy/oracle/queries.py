@@ -138,6 +138,8 @@ class Export:
     method: str = "GET"
     downloads: bool = True
     deletes: bool = False
+    shape: Parameters = ()
+    """`_since`, `_until` and `_typeFilter`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,6 +75,12 @@ class Record:
     """Records with the same number were stored together."""
     is_stay: bool = False
     """Whether an Encounter is an inpatient's."""
+    elements: str = "{}"
+    """In JSON: the elements that replace the usual ones, to say the same in another way. Null removes one."""
+    is_unidentified: bool = False
+    """Whether it is about a patient whom it does not identify, so that no consent can allow it."""
+    is_private: bool = False
+    """Whether it tells of what a patient hides, as a Consent about privacy does, or a bed that names her stay."""
 
     @property
     def name(self) -> str:

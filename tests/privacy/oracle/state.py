@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Literal
+from typing import Literal, get_args
 
 from tests.privacy.oracle.consents import Consent, Merge
 from tests.privacy.oracle.readers import STAFF, Employee, RoleLimits
@@ -23,12 +23,19 @@ MODES: Mapping[str, Mapping[str, str]] = {
 In the mode `at` they are read below `/at/NAME`, and in the mode `wallet` through the patient's own gateway.
 """
 
+Flaw = Literal[
+    "with 400", "with 403", "with 429", "with a sign-in page", "with an outcome", "with the wrong record",
+    "on the first page", "on the last page", "with expired pages", "with looping pages", "in the twin's chart",
+    "for record 900", "ignoring identifiers", "without searches by reference",
+]  # fmt: skip
+"""Further manners in which a type can fail, which can be combined. `harness/flaws.py` has the server's answers."""
 Outage = Literal[
     "quorum", "node", "all nodes", "gateway's nodes", "custodian", "disk", "database", "custodian's database",
     "upstream", "lookups", "incomplete", "wrong patient", "other member", "staff export", "copies",
     "later pages", "Patient", "Observation", "Encounter", "DiagnosticReport", "Condition", "Practitioner",
     "ServiceRequest", "Medication", "Binary", "PractitionerRole", "searches by reference",
     "slowly", "only in searches", "with 404",
+    Flaw, "AllergyIntolerance", "DocumentReference", "Group", "Location", "Procedure",
 ]  # fmt: skip
 """With `gateway's nodes`, only the vault service reaches them. A full `disk` stops the gateway's access details, and
 `database` everything that it writes, for which a gateway may have a spool. The `custodian's database` and the `copies`
@@ -36,8 +43,11 @@ of the state can still be read. A resource type means that the upstream server f
 """
 FAILING_TYPES = ("Patient", "Observation", "Encounter", "DiagnosticReport", "Condition", "Practitioner")
 FAILING_TYPES += ("ServiceRequest", "Medication", "Binary", "PractitionerRole")
+FAILING_TYPES += ("AllergyIntolerance", "DocumentReference", "Group", "Location", "Procedure")
 MANNERS = frozenset({"slowly", "only in searches", "with 404"})
 """How a type can fail, other than with status 500 for every request. Only searches get the 404."""
+FLAWS = frozenset(get_args(Flaw))
+MANNERS |= FLAWS
 PARTIAL_OUTAGES = (*FAILING_TYPES, "later pages", "incomplete", "lookups", "searches by reference")
 """The outages in which the upstream server answers only some requests, so that a lookup of labels can fail."""
 NO_DECISIONS = frozenset({"quorum", "all nodes", "gateway's nodes"})

@@ -58,7 +58,7 @@ def _patients(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         details, is_closed = details_of(judge, exchange, chart), all(one.is_closed(caller, chart) for one in views)
         if {*export.patients} - {chart} and not all(one.may_name_others for one in details):
             yield Finding("logged", "a patient is shown the export of others", exchange, detail=chart)
-        if is_closed and chart not in export.patients:
+        if is_closed and (chart not in export.patients or export.group):
             lines = (x for x in judge.transcript.lines[chart] if exchange.start_s <= x.time_s <= exchange.end_s)
             if f"Patient/{chart}" in errors:
                 yield Finding("nothing forbidden", "an export names a member who is left out", exchange, detail=chart)

@@ -235,6 +235,7 @@ def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     record = state.current.get(query.name) if isinstance(query, queries.Read) and query.version is None else None
     if record and record.chart and record.site == OURS and not state.settings.in_vault(OURS) and exchange.status == 404:
         is_plain = record.type not in ("Binary", "Provenance") and views[-1].is_within_limits(caller, record)
+        is_plain = is_plain and not record.targets("target")  # Like a Provenance, it may be hidden with its target.
         is_asked = is_plain and views[-1].is_in_scope(caller, record, "r")
         # The chain decides just after the answer, when a consent may have changed.
         lines = _lines(judge, exchange, record.chart, _SAME_DENIAL_S, may_follow=True)

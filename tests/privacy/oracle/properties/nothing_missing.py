@@ -114,6 +114,8 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
 
 def _counted_max(exchange: Exchange) -> int:
     """Return how many matches are sure to get a total. To count more would cost more than a page."""
+    if ("_total", "none") in getattr(exchange.query, "shape", ()):
+        return 0
     return 50 if getattr(exchange.query, "type", "") == "Patient" else 200
 
 
@@ -124,7 +126,7 @@ def _visible(judge: Judge, exchange: Exchange, needs: Needs) -> Needs:
 def _is_match(exchange: Exchange, identifier: str) -> bool:
     entries = (one for reply in exchange.replies for bundle in reply.documents for one in bundle.get("entry", ()))
     found = (one for one in entries if one.get("search", {}).get("mode") != "include")
-    return any(one["resource"].get("id", "").endswith(identifier) for one in found)
+    return any(one.get("resource", {}).get("id", "").endswith(identifier) for one in found)
 
 
 def _lists_all(exchange: Exchange) -> bool:
@@ -165,7 +167,7 @@ def _has_warning(exchange: Exchange) -> bool:
     if isinstance(exchange.query, queries.Summary) and exchange.status == 200:
         return any(
             words in exchange.text
-            for words in ("could not", "may be missing", "incomplete", "not answer", "not included")
+            for words in ("could not", "may be missing", "incomplete", "not answer", "not included", "refuses to list")
         )
     has_header = any(name == "warning" and "left out" in text for one in exchange.replies for name, text in one.headers)
     return (

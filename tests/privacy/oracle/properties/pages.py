@@ -86,6 +86,8 @@ def _shared(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     query, caller, views = exchange.ask.query, exchange.ask.caller, judge.views(exchange)
     if not isinstance(query, queries.Search) or query.join or query.on_list or query.include or query.revinclude:
         return
+    if "_revinclude" in dict(query.shape):
+        return
     if "also about a patient" not in exchange.text or caller.is_patient:
         return
     explaining = list[set[str]]()
