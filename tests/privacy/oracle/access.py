@@ -87,7 +87,8 @@ class Access(Labelling):
             return NO
         if not caller.is_patient and not self.is_within_limits(caller, record):
             return NO
-        if record.members and any(self.may_see(caller, self.state.current[x]) is NO for x in record.targets("target")):
+        listed = (self.state.current.get(name) for name in record.targets("target") if record.members)
+        if any(one is None or self.may_see(caller, one) is NO for one in listed):
             return NO
         if record.members:
             return NO if caller.purpose == "BTG" else min(self.shares(caller, record).values())
