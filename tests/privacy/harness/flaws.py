@@ -24,12 +24,13 @@ async def answer(flaws: Collection[str], request: Request, sound: Callable[[Requ
         "with an outcome": 200,
         "with expired pages": 410 * ("_offset" in names),
         "in the twin's chart": 500 * ("twin" in query),
-        "for record 900": 500 * ("rec900x" in request.target),
+        "for record 900": 429 * ("rec900x" in request.target),
         "without searches by reference": 400 * is_by_reference,
         "with the wrong record": 500 * is_search,
     }
     if status := max(statuses.get(one, 0) for one in flaws):
-        return Response.of(_outcome("error", "processing"), status)
+        refusal = Response.of(_outcome("error", "processing"), status)
+        return replace(refusal, headers={**refusal.headers, "retry-after": "1"})  # An export then gives up in time.
     if "with a sign-in page" in flaws:
         return Response(200, b"<html>Sign in</html>")
     if "with the wrong record" in flaws:
