@@ -155,7 +155,8 @@ def _is_excused(judge: Judge, exchange: Exchange, need: Need, record: Record | N
         return getattr(exchange.query, "type", None) in exchange.state.outages  # The server's own answer.
     if isinstance(exchange.query, queries.Open) and exchange.status == 403 and outages.awaits_listing(exchange):
         return True
-    is_unfinished = exchange.replies[-1].status == 202 and isinstance(exchange.query, queries.Export)
+    last = exchange.replies[-1 - exchange.replies[-1].request.startswith("DELETE") :][0]  # A cancellation gets 202 too.
+    is_unfinished = last.status == 202 and isinstance(exchange.query, queries.Export)
     has_failed = exchange.status >= (429 if need is DUE else 400) or is_unfinished
     return has_failed or _has_warning(exchange)
 
