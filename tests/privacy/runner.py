@@ -13,6 +13,7 @@ from tests.privacy.oracle.known_faults import FAULTS, Fault
 from tests.privacy.oracle.properties import (
     calls,
     exports,
+    lists,
     logged,
     messages,
     no_difference,
@@ -36,6 +37,7 @@ _CHECKS = (
     pages.check,
     exports.check,
     sources.check,
+    lists.check,
 )
 
 

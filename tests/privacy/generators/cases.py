@@ -19,11 +19,13 @@ from tests.privacy.generators.scenes import (
     bad_files,
     blackout,
     broken_lookups,
+    cohorts,
     crowd,
     damaged_vault,
     desks,
     failing_server,
     feed,
+    half_answers,
     hung,
     interfaces,
     interruptions,
@@ -39,7 +41,9 @@ from tests.privacy.generators.scenes import (
     retries,
     review,
     sequels,
+    short_pages,
     stays,
+    strays,
     transfers,
     vault_feed,
     vault_ways,
@@ -57,6 +61,7 @@ SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relaps
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
 SCENES |= {"letters": letters, "retries": retries, "transfers": transfers, "desks": desks}
 SCENES |= {"interfaces": interfaces, "interruptions": interruptions}
+SCENES |= {"half-answers": half_answers, "strays": strays, "cohorts": cohorts, "short-pages": short_pages}
 SCENES |= {"sequels": sequels, "broken-lookups": broken_lookups, "last-minute": last_minute}
 
 

@@ -29,7 +29,17 @@ from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.readers import CARER, SERVICE
 from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
-from tests.privacy.oracle.state import DAMAGE, MANNERS, MODES, PARTIAL_OUTAGES, SPARED_SITES, Outage, Service, State
+from tests.privacy.oracle.state import (
+    DAMAGE,
+    FLAWS,
+    MANNERS,
+    MODES,
+    PARTIAL_OUTAGES,
+    SPARED_SITES,
+    Outage,
+    Service,
+    State,
+)
 from tests.privacy.oracle.transcript import Notification
 
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
@@ -323,8 +333,10 @@ class Installation:
         for server in self.servers.values():
             server.outage = min(outages & {"upstream", "wrong patient", *PARTIAL_OUTAGES}, default=None)
             server.manner = min(outages & MANNERS, default=None)
+            server.flaws = outages & FLAWS
         for site in (site for word, site in SPARED_SITES.items() if word in outages and site in self.servers):
             self.servers[site].outage = self.servers[site].manner = None
+            self.servers[site].flaws = frozenset()
         self._damage.set(outages & DAMAGE, [self.places[x] for x in self.settings.fragile if x in self.places])
         for one in self.gateways:
             one.fail_writes(outages)

@@ -120,6 +120,8 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
 
 def _counted_max(exchange: Exchange) -> int:
     """Return how many matches are sure to get a total. To count more would cost more than a page."""
+    if ("_total", "none") in getattr(exchange.query, "shape", ()):
+        return 0
     return 50 if getattr(exchange.query, "type", "") == "Patient" else 200
 
 
@@ -130,7 +132,7 @@ def _visible(judge: Judge, exchange: Exchange, needs: Needs) -> Needs:
 def _is_match(exchange: Exchange, identifier: str) -> bool:
     entries = (one for reply in exchange.replies for bundle in reply.documents for one in bundle.get("entry", ()))
     found = (one for one in entries if one.get("search", {}).get("mode") != "include")
-    return any(one["resource"].get("id", "").endswith(identifier) for one in found)
+    return any(one.get("resource", {}).get("id", "").endswith(identifier) for one in found)
 
 
 def _lists_all(exchange: Exchange) -> bool:
@@ -157,7 +159,8 @@ def _is_excused(judge: Judge, exchange: Exchange, need: Need, record: Record | N
         return getattr(exchange.query, "type", None) in exchange.state.outages  # The server's own answer.
     if isinstance(exchange.query, queries.Open) and exchange.status == 403 and outages.awaits_listing(exchange):
         return True
-    is_unfinished = exchange.replies[-1].status == 202 and isinstance(exchange.query, queries.Export)
+    last = exchange.replies[-1 - exchange.replies[-1].request.startswith("DELETE") :][0]  # A cancellation gets 202 too.
+    is_unfinished = last.status == 202 and isinstance(exchange.query, queries.Export)
     has_failed = exchange.status >= (429 if need is DUE else 400) or is_unfinished
     return has_failed or _has_warning(exchange)
 
@@ -171,7 +174,15 @@ def _has_warning(exchange: Exchange) -> bool:
     if isinstance(exchange.query, queries.Summary) and exchange.status == 200:
         return any(
             words in exchange.text
-            for words in ("could not", "may be missing", "incomplete", "not answer", "not included", "from a copy")
+            for words in (
+                "could not",
+                "may be missing",
+                "incomplete",
+                "not answer",
+                "not included",
+                "from a copy",
+                "refuses to list",
+            )
         )
     has_header = any(name == "warning" and "left out" in text for one in exchange.replies for name, text in one.headers)
     return (
