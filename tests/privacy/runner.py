@@ -10,6 +10,7 @@ from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.known_faults import FAULTS, Fault
 from tests.privacy.oracle.properties import (
+    emergency_notes,
     exports,
     logged,
     messages,
@@ -17,6 +18,7 @@ from tests.privacy.oracle.properties import (
     no_memory,
     nothing_forbidden,
     nothing_missing,
+    outage_log,
     pages,
     writes,
 )
@@ -28,6 +30,8 @@ _CHECKS = (
     nothing_forbidden.check_notifications,
     nothing_missing.check,
     logged.check,
+    emergency_notes.check,
+    outage_log.check,
     writes.check,
     messages.check,
     pages.check,

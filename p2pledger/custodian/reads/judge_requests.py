@@ -14,6 +14,7 @@ from p2pledger.custodian.patients.enrolment import PatientRegistry
 from p2pledger.custodian.reads.deciding_state import NOBODY, copied_chain, copy_of, own_row
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.status import decode_status
+from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.judge.chain_judge import CURRENT_S
 from p2pledger.records.judge.state_copy import issue_pass
@@ -63,8 +64,8 @@ class JudgeRequests:
         return await self.patients.group(pid)
 
     async def _cards(self, pid: bytes) -> Sequence[ConsentCard]:
-        """Return a patient's consent cards. If no node says which proposals she has signed, add those of all."""
-        with trio.move_on_after(_NODE_S), suppress(*FAULTS):
+        """Return a patient's consent cards. If her proposals cannot be settled now, add the cards of all of them."""
+        with trio.move_on_after(_NODE_S), suppress(*FAULTS, StoreError):
             await self.proposals.settle(pid)
             return await self.proposals.cards.of(pid)
         return [*await self.proposals.unsettled_cards(pid), *await self.proposals.cards.of(pid)]

@@ -19,11 +19,15 @@ from tests.privacy.generators.scenes import (
     bad_files,
     blackout,
     broken_lookups,
+    contracts,
     crowd,
+    emergency_notes,
     failing_server,
     feed,
+    first_sight,
     hung,
     last_minute,
+    logbook,
     long_chart,
     night_shift,
     protection,
@@ -32,6 +36,7 @@ from tests.privacy.generators.scenes import (
     review,
     sequels,
     stays,
+    unsettled,
     vault_feed,
     vault_ways,
 )
@@ -43,6 +48,8 @@ from tests.privacy.oracle.steps import Ask, Case, Restart
 
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
+SCENES |= {"emergency-notes": emergency_notes, "contracts": contracts, "first-sight": first_sight}
+SCENES |= {"logbook": logbook, "unsettled": unsettled}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
 SCENES |= {"sequels": sequels, "broken-lookups": broken_lookups, "last-minute": last_minute}

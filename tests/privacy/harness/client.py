@@ -162,6 +162,7 @@ class Client:
         key = caller, trio.current_time() // 120 * (caller.token == "valid")
         if key not in self._tokens:
             claims: dict[str, object] = {"amr": ["pwd", "otp"], "auth_time": now} if caller.has_second_factor else {}
+            claims |= {"amr": ["pwd", "otp"], "auth_time": now - 3600} if caller.had_second_factor else {}
             if caller.patient:
                 claims |= (
                     {"fhirUser": f"Patient/{caller.patient}"} if caller.is_patient else {"patient": caller.patient}

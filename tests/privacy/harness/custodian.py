@@ -4,6 +4,7 @@ import json
 import sqlite3
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
+from datetime import UTC, datetime
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -43,6 +44,7 @@ from tests.privacy.harness import addresses
 from tests.privacy.harness.chain import Chain
 from tests.privacy.harness.machine import HOST, START_S, now_s
 from tests.privacy.harness.resources import Resource
+from tests.privacy.oracle.consents import EXPIRY_S
 from tests.privacy.oracle.readers import STAFF, Employee
 from tests.privacy.oracle.transcript import Detail, Line
 
@@ -124,7 +126,8 @@ class Custodian:
 
     def write_staff_list(self, listed: Mapping[str, Employee] | None) -> None:
         """Write the list, or with None the empty file that a failed export leaves."""
-        rows = [f"{name},{one.role},,{one.emergency},{one.status}" for name, one in (listed or {}).items()]
+        end = datetime.fromtimestamp(START_S + EXPIRY_S, UTC).isoformat()
+        rows = [f"{name},{x.role},{end * x.expires},{x.emergency},{x.status}" for name, x in (listed or {}).items()]
         lines = ["subject,role,until,emergency,status", "gateway,clerk,,,active", *rows]
         (self._folder / "staff.csv").write_text("" if listed is None else "\n".join(lines) + "\n")
 

@@ -15,6 +15,7 @@ from p2pledger.health.consent.restrictions import NamedReader, Restrict
 from p2pledger.health.enrolment.claims import IssuedCode
 from p2pledger.health.fhir.pcf import FOREVER_MS
 from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.emergency import seal_summary
 from p2pledger.records.wire.enrolment_wire import PatientEntry
 from p2pledger.wallet.claims import claim_operation
@@ -77,7 +78,8 @@ class Patients:
     async def deposit_summary(self, chart: Chart) -> None:
         custodian, chain = self._custodian, self._chain
         hospital = custodian.organisation, chain.chain, custodian.wallet.custodian.box.public
-        capsule = seal_summary(self.keys[chart.id], *hospital, chart.marker.encode(), chain.now_ms)
+        made_ms = chain.now_ms - 1000 * chart.summary_age_s
+        capsule = seal_summary(self.keys[chart.id], *hospital, chart.marker.encode(), made_ms)
         await custodian.service.summaries.store.keep(custodian.ledger, capsule)
 
     async def enrol(self, patient: Resource) -> None:
@@ -104,7 +106,11 @@ class Patients:
             await self._desk.withdraw(self._custodian.pid(consent.chart), consent_id, "withdrawn", self._form())
 
     async def merge(self, *charts: str) -> None:
-        await self._desk.merge(*map(self._custodian.pid, charts))
+        try:
+            await self._desk.merge(*map(self._custodian.pid, charts))
+        except Unavailable as error:  # In an outage, the merge waits for the chain.
+            if "later by itself" not in str(error):
+                raise
 
     async def separate(self, *charts: str) -> None:
         await self._desk.separate(*map(self._custodian.pid, charts))
@@ -119,6 +125,8 @@ class Patients:
         made = await propose(pid, f"Patient/{consent.chart}", json.dumps(consent_document(consent, reference_to)))
         (waiting,) = (one for one in await client.proposed(pid) if one.consent_id == made)
         self._chain.commit(Draft.load(waiting.draft).signed(key.signing).transaction().data)
+        if consent.is_signed_elsewhere:
+            return made
         await client.proposed(pid)  # The service now stores the consent cards.
         return made
 

@@ -97,12 +97,16 @@ class Access(Labelling):
 
     def is_let_in(self, caller: Caller) -> bool:
         has_expired = caller.token == "expired" or (caller.token == "expiring" and self.state.has_expired)
+        if caller.colleague == caller.subject:
+            return False
         if caller.colleague and not self.is_employed(caller.colleague):
             return False
         return not has_expired and (caller.is_patient or caller.subject == CARER or self.is_employed(caller.subject))
 
     def is_employed(self, subject: str) -> bool:
         if not self.state.suspended.isdisjoint([subject, OURS]):
+            return False
+        if self.state.has_run_out(subject):
             return False
         return subject in STAFF and self.state.staff[subject].status == "active" and subject not in self.state.departed
 
@@ -329,7 +333,10 @@ class Access(Labelling):
 
     def identities(self, chart: str) -> list[str]:
         """Return a chart, and the charts whose restrictions hold for it."""
-        return [chart, *(one.other(chart) for one in self.merges(chart))]
+        found = [chart]
+        for known in found:  # A duplicate can have a duplicate of its own.
+            found += [x for x in dict.fromkeys(one.other(known) for one in self.merges(known)) if x not in found]
+        return found
 
     def restrictions(self, caller: Caller, chart: str) -> list[Consent]:
         """Return the objections, blocks and exclusions that apply to this reader and purpose."""

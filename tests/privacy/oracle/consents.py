@@ -41,6 +41,8 @@ class Consent:
     on_paper: bool = False
     expires: bool = False
     by_carer: bool = False
+    is_signed_elsewhere: bool = False
+    """Whether her wallet only sends it to the chain, so that the vault service has yet to learn that she signed."""
 
     @property
     def marker(self) -> str:

@@ -17,6 +17,8 @@ class Employee:
     role: str
     emergency: str = ""
     status: str = "active"
+    expires: bool = False
+    """Whether the contract ends when the consents expire."""
 
 
 STAFF = {
@@ -77,6 +79,8 @@ class Caller:
     """One that is expiring does so together with the consents."""
     colleague: str | None = None
     """Who gives a second signature."""
+    had_second_factor: bool = False
+    """Whether the token tells of a second factor that was used an hour ago, which no longer counts."""
 
     def __str__(self) -> str:
         said = [" ".join(map(str, self.scopes)), self.purpose, self.patient and f"only for {self.patient}"]

@@ -30,6 +30,8 @@ class Chart:
     has_wallet: bool = True
     """If not, the hospital enrols the patient, and can record paper forms until she claims the chart."""
     has_emergency_summary: bool = False
+    summary_age_s: int = 0
+    """How long before the start of the case she wrote it."""
 
     @property
     def marker(self) -> str:

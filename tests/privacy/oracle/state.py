@@ -150,6 +150,10 @@ class State:
     def is_in_force(self, consent: Consent) -> bool:
         return consent.number not in self.revoked and not (consent.expires and self.has_expired)
 
+    def has_run_out(self, subject: str) -> bool:
+        """Return whether somebody's contract has ended."""
+        return self.has_expired and subject in self.staff and self.staff[subject].expires
+
     def storing(self, *records: Record) -> "State":
         """Return the state after these records, or new versions, have arrived together."""
         arrival = 1 + max((one.arrival for one in self.records), default=0)

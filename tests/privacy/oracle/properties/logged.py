@@ -174,6 +174,7 @@ def _lines(judge: Judge, exchange: Exchange, chart: str, earlier_s: float, *, ma
     found = (one for one in judge.transcript.lines[chart] if first_s <= one.time_s <= last_s)
     # The gateway reports in its own name what it has shown to somebody whose key no node accepts any more.
     is_gone = any(caller.subject in one.departed | one.suspended for one in _until_decided(judge, exchange))
+    is_gone |= any(one.has_run_out(caller.subject) for one in _until_decided(judge, exchange))
     purposes = {one.purpose(first.ask.caller) for one in judge.views(first)} if caller.subject != CARER else {"PWATRNY"}
     return [one for one in found if one.reader in (caller.subject, *["gateway"] * is_gone) and one.purpose in purposes]
 
