@@ -36,7 +36,7 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "contracts": 3,
     "first-sight": 3,
     "logbook": 3,
-    "unsettled": 3,
+    "unsettled": 4,
     "review": 8,
     "read-only": 8,
     "relapse": 4,

@@ -46,7 +46,28 @@ _LABORATORY, _OTHER_TYPES = (
 )
 _THEIRS = {"site": THEIRS, "chart": _THEIR_ANN.id}
 
+_GLASS, _UNSETTLED = replace(_DOCTOR, purpose="BTG"), replace(_ALL, number=2, is_signed_elsewhere=True)
+
 FAULT_CASES = {
+    "a consent that she has just signed closes her chart while the database takes no writes": _case(
+        _OPEN, [_RESULT], _RESULTS, _UNSETTLED, Fail("custodian's database"), Ask(_GLASS, _RESULTS)
+    ),
+    "a command ignores an exclusion whose cards are still in its proposal": _case(
+        replace(_VAULT, is_newest_protocol=False),
+        [_SECRET],
+        _ALL,
+        _RESULTS,
+        replace(_UNSETTLED, excludes=Selection("label", "PSY")),
+        Wait(2),
+        Ask(replace(_DOCTOR, purpose="TREAT"), Open("ann", "record get")),
+    ),
+    "a summary does not mention the emergency note of a duplicate whose link is new": _case(
+        _OVERLAY,
+        [],
+        Join(_LINKS),
+        Ask(_GLASS, Summary("ann")),
+        charts=(_ANN, replace(_TWIN, has_emergency_summary=True)),
+    ),
     "a file is served if the documents that the gateway happens to know are visible": _case(
         _OVERLAY,
         [

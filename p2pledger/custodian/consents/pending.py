@@ -63,6 +63,16 @@ class ConsentProposal(Record, frozen=True):
         return found is not None and (bool(self.cards) or found.revoked is not None)
 
 
+def proposed_cards(tables: Tables, pid: bytes) -> list[ConsentCard]:
+    """Like `Proposals.unsettled_cards`, but blocking."""
+    return [ConsentCard.load(card) for one in _stored(tables, pid) for card in one.cards]
+
+
+def _stored(tables: Tables, pid: bytes) -> list[ConsentProposal]:
+    data = tables.get(TABLE, pid)
+    return [] if data is None else list(decode(tuple[ConsentProposal, ...], data, ROW_BYTES_MAX))
+
+
 @dataclass(frozen=True, slots=True)
 class Proposals:
     """The pending consents of one organisation's patients. Every call may raise Unavailable or StoreError."""
@@ -145,7 +155,7 @@ class Proposals:
 
     async def unsettled_cards(self, pid: bytes) -> list[ConsentCard]:
         """Return the consent cards of a patient's proposals, whether or not she has signed them."""
-        return [ConsentCard.load(card) for one in await self._waiting(pid) for card in one.cards]
+        return await trio.to_thread.run_sync(proposed_cards, self.tables, pid)
 
     async def drafts(self, pid: bytes) -> tuple[ProposedConsent, ...]:
         """Return the consents that wait for a patient's signature, each with a new draft transaction to sign."""
@@ -214,8 +224,7 @@ class Proposals:
         return ConsentProposal(consent_id, encode(tuple(operations)), tuple(card.dump() for card in cards), until_ms)
 
     async def _waiting(self, pid: bytes) -> list[ConsentProposal]:
-        data = await trio.to_thread.run_sync(self.tables.get, TABLE, pid)
-        return [] if data is None else list(decode(tuple[ConsentProposal, ...], data, ROW_BYTES_MAX))
+        return await trio.to_thread.run_sync(_stored, self.tables, pid)
 
     async def _keep(self, pid: bytes, waiting: Sequence[ConsentProposal]) -> None:
         if len(waiting) > PROPOSALS_MAX:

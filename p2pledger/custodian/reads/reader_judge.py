@@ -14,6 +14,7 @@ from msgspec import structs
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.consents.cards import Cards, names_on
+from p2pledger.custodian.consents.pending import proposed_cards
 from p2pledger.custodian.ingest.exclusions import names_records
 from p2pledger.custodian.patients.link_lookups import linked_with
 from p2pledger.custodian.patients.merges import MergeRows
@@ -22,7 +23,7 @@ from p2pledger.custodian.reads.deciding_state import NOBODY, asked_consents, cop
 from p2pledger.custodian.reads.external_readers import ReaderDirectory
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health import state_keys
-from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.contracts import AccessRequest, ActorOpening
 from p2pledger.health.consent.denials import Denial
 from p2pledger.health.consent.evaluator import Decision
 from p2pledger.health.consent.older_form import with_exclusions
@@ -85,11 +86,12 @@ class ReaderJudge:
         if chain is not None and _has_both(pid, account, chain.state):
             held, state = chain.consents(pid, unconfirmed, now_ms), cast(StateView, chain.state)
             all_cards = own_cards + await _merged_cards(cards, held)
-            judge = PatientJudge.on_copy(chain, held, names_on(all_cards), now_ms)
+            judge = PatientJudge.on_copy(chain, held, await _names(cards, held, all_cards), now_ms)
         else:
             held = await asked_consents(ledger, pid, unconfirmed)
             all_cards = own_cards + await _merged_cards(cards, held)
-            judge = PatientJudge.on_reply(partial(_check_at_node, ledger), held, names_on(all_cards), ledger)
+            names = await _names(cards, held, all_cards)
+            judge = PatientJudge.on_reply(partial(_check_at_node, ledger), held, names, ledger)
             state = await ReaderDirectory(lambda: ledger).rows_about(account)
         reader = reader_with_key(account, now_ms, state)
         who = Applicant(account, None if isinstance(reader, Code) else reader, colleague)
@@ -193,6 +195,19 @@ async def _proxy_rows(ledger: LedgerClient, account: AccountKey, judge: PatientJ
         keys.append(state_keys.patient_status(judge.rule.held.pid))
         state.apply({key: await ledger.current(key) for key in keys})
     return state
+
+
+async def _names(cards: Cards, held: PatientConsents, loaded: Sequence[ConsentCard]) -> tuple[ActorOpening, ...]:
+    """Return the readers whom her consents name. The cards of one that she has just signed are still in its proposal."""
+    known = {card.consent_id for card in loaded}
+    pids = [one.pid for one in held.identities if any(x.terms.consent_id not in known for x in one.consents)]
+
+    def read() -> list[ConsentCard]:
+        # The proposals come first, because settling one stores its cards before it removes the proposal.
+        return [card for pid in pids for card in (*proposed_cards(cards.tables, pid), *Cards.stored(cards.tables, pid))]
+
+    further = await trio.to_thread.run_sync(read) if pids else []
+    return names_on([*loaded, *(card for card in further if card.consent_id not in known)])
 
 
 async def _merged_cards(cards: Cards, held: PatientConsents) -> list[ConsentCard]:

@@ -23,6 +23,7 @@ from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import DENIED, LOST_PATIENT, NO_LEDGER, NO_SERVICE, NOT_FOUND
 from p2pledger.gateway.people import changed_links
+from p2pledger.gateway.people.cached_directory import REPLY_TIMEOUT_S
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
@@ -61,6 +62,8 @@ class FoundSummary:
     """When she wrote the released one. A vault service of release 0.4.0 does not say."""
     may_be_replaced: bool = False
     """Whether a restore may have lost a newer one."""
+    has_none: bool = False
+    """Whether none of her recorded identities has a summary."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +86,7 @@ class EmergencySummaries:
             is_lost = self.directory.enrolment is None and await self.directory.lacks_patients()
             raise RequestError(LOST_PATIENT if is_lost else NOT_FOUND)
         if not (notes := await self._with_summaries(query, requester, pid)).pids:
-            return FoundSummary()
+            return FoundSummary(has_none=True)
         found = await self._follow_links(patient, pid)
         if found is not None and [*notes.pids] != [pid]:  # A link may just have turned out to be gone.
             notes = await self._with_summaries(query, requester, pid)
@@ -96,6 +99,14 @@ class EmergencySummaries:
         may_be_replaced = made_ms is not None and made_ms < notes.restored_ms
         made_ms = made_ms and min(made_ms, Millis(query.now_ms))  # Her own device has dated it, perhaps in the future.
         return FoundSummary(released, any(one != chosen for one in allowed), made_ms, may_be_replaced)
+
+    async def has_any(self, patient: str) -> bool:
+        """Return whether a patient has a summary after all, once reading her chart has recorded her new merges."""
+        with trio.move_on_after(REPLY_TIMEOUT_S), suppress(*_LINK_FAILURES):  # The chart is ready, and must be sent.
+            pid = await self.directory.pid_for(patient, "BTG")
+            noted = None if pid is None else await self.directory.custodian.emergency_notes(pid)
+            return noted is not None and bool(noted.pids)
+        return False
 
     async def _with_summaries(self, query: RecordQuery, requester: Requester, pid: bytes) -> EmergencyNotesReply:
         """Return those of a patient's identities that have a summary, newest first."""

@@ -13,6 +13,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.client import RequestableRecords
 from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.consents.pending import proposed_cards
 from p2pledger.custodian.reads.chart_pages import page_within
 from p2pledger.custodian.reads.release_judge import WITHHELD
 from p2pledger.health.fhir.compartments import CLASSES
@@ -91,7 +92,7 @@ class _Reader:
     async def command(self) -> list[OpenedRecord]:
         """Take the whole index, and ask for each record by every card under which the chain would allow it."""
         index, found = self._index, []
-        cards = Cards.stored(self.custodian.tables, self.pid)
+        cards = [*Cards.stored(self.custodian.tables, self.pid), *proposed_cards(self.custodian.tables, self.pid)]
         for one in (index.at([place]) for place in range(len(index.entries))):
             for card in (None, *cards):
                 if ticket := await self._access(one, card=card, declared=True, by_name=True):

@@ -40,7 +40,9 @@ def _results(chart: str | None) -> Search:
 def _in_outage(stage: Stage, outage: str) -> None:
     """Three people first sign in without the chain. One of them leaves again, and the vault service restarts."""
     stage.do(Wait(3), Fail(outage), Employ(_QUEUED.subject, replace(STAFF[NURSE.subject], expires=True)))
-    stage.do(Employ(_NEW.subject, _LOCUM), *(Employ(x.subject, Employee("nurse")) for x in (_NEW_AND_GONE, _NEW_AND_STAYING)))
+    stage.do(
+        Employ(_NEW.subject, _LOCUM), *(Employ(x.subject, Employee("nurse")) for x in (_NEW_AND_GONE, _NEW_AND_STAYING))
+    )
     stage.do(Wait(2.2))
     for caller in (_NEW, _NEW_AND_GONE, _NEW_AND_STAYING):
         stage.ask(caller, _results("eva"))

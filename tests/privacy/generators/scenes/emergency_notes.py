@@ -5,7 +5,7 @@ from random import Random
 
 from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, NURSE, Stage, settings_for
 from tests.privacy.oracle.consents import Merge
-from tests.privacy.oracle.queries import Open, Search, Summary
+from tests.privacy.oracle.queries import Search, Summary
 from tests.privacy.oracle.readers import STAFF, Caller, Employee
 from tests.privacy.oracle.records import OURS
 from tests.privacy.oracle.steps import Employ, Fail, Join, Part, Suspend, Wait
@@ -25,7 +25,7 @@ _PAIRS = {
 """For each survivor: how she is merged, and the ages of her own note and of her duplicate's."""
 _LATE = {
     "quorum": ("desk", "duplicate's link", "survivor's number"),
-    "all nodes": ("desk", "survivor's link"),
+    "all nodes": ("survivor's link",),
     "custodian's database": ("duplicate's link", "number", "old number"),
     "database": ("duplicate's link",),
 }
@@ -38,10 +38,14 @@ def generate(random: Random, seed: int) -> Stage:
     """Seed 2 has a vault, in which every merge is made at the desk. Seeds 2 and 3 have nodes without the feed."""
     is_vault = seed % 4 == 2
     settings = settings_for(random, mode="vault" if is_vault else "overlay", has_spool=True)
-    failures = _FAILURES if seed % 4 < 2 else (Fail("quorum"), Fail("custodian's database"))[: 2 - is_vault]
+    failures = (_FAILURES, _FAILURES, _FAILURES[:1], (Fail("custodian's database"),))[seed % 4]
     pairs = {name: one for name, one in _PAIRS.items() if not (is_vault and one[0].endswith("number"))}
     late = {f"late-{n}-{m}": (x, how) for n, x in enumerate(failures) for m, how in enumerate(_late(x, seed))}
-    ages = {"single": 60, "distant-third": None, "unseen": None, _twin("unseen"): 60} | {name: 60 for name in late} | {_twin(name): None for name in late}
+    ages = (
+        {"single": 60, "distant-third": None, "unseen": None, _twin("unseen"): 60}
+        | {name: 60 for name in late}
+        | {_twin(name): None for name in late}
+    )
     for name, (_, own, other) in pairs.items():
         ages |= {name: own, _twin(name): other}
     stage = Stage(random, replace(settings, nodes_are_old=seed % 4 >= 2), ages)
@@ -53,7 +57,6 @@ def generate(random: Random, seed: int) -> Stage:
     merges = {name: _merge(stage, name, "desk" if is_vault else how) for name, (how, _, _) in pairs.items()}
     stage.do(Join(Merge(next(stage.numbers), _twin("distant"), "distant-third")), Part(merges["separated"]), A_SECOND)
     stage.ask(_GLASS, *(Search("Observation", one) for one in pairs))
-    stage.ask(DOCTOR, *(Open(one, "record get") for one in ("banned", "distant") if is_vault))
     for caller in (_KLEIN, _NURSE):
         stage.ask(replace(caller, purpose=None), Search("Observation", "newer"))
     _open_all(stage, [*pairs])
@@ -63,7 +66,7 @@ def generate(random: Random, seed: int) -> Stage:
         stage.ask(_GLASS, Summary("unseen"))
     for failure in failures:
         stage.do(failure, A_SECOND)
-        _open_all(stage, [*pairs])
+        _open_all(stage, [*pairs] if failure in _FAILURES[:2] else ["older", "banned"])
         for name, how in ((name, how) for name, (when, how) in late.items() if when == failure):
             _merge(stage, name, how)
             stage.do(A_SECOND)
@@ -95,8 +98,10 @@ def _merge(stage: Stage, chart: str, how: str) -> int:
 
 
 def _open_all(stage: Stage, survivors: list[str]) -> None:
-    stage.ask(_GLASS, *map(Summary, ["single", *survivors, _twin("banning"), _twin("newer")]))
-    stage.ask(replace(_GLASS, patient="older"), Summary("older"), Summary("single"))
+    stage.ask(_GLASS, *map(Summary, ["single", *survivors]))
+    if "banning" in survivors:
+        stage.ask(_GLASS, Summary(_twin("banning")), Summary(_twin("newer")))
+        stage.ask(replace(_GLASS, patient="older"), Summary("older"), Summary("single"))
 
 
 def _readers(stage: Stage) -> None:

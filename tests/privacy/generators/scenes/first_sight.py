@@ -22,15 +22,15 @@ _WAYS: tuple[tuple[Caller, Callable[[Record], Query]], ...] = (
     (_GLASS, lambda result: Search(result.type, result.chart, names_patient_by="identifier")),
 )
 _LINKS = ("duplicate's link", "survivor's link", "number", "survivor's number")
-_CHAINS = (*product(("duplicate's link", "survivor's link"), ("duplicate's link", "desk")), ("survivor's link",) * 2)
+_CHAINS = (("duplicate's link",) * 2, ("survivor's link",) * 2, ("survivor's link", "duplicate's link"))
+_CHAINS += (("duplicate's link", "desk"),)
 """How a chart is merged with its duplicate, and that with a third. No Patient gets two links."""
-_CHAINS = tuple(one for one in _CHAINS if one != ("duplicate's link", "survivor's link"))
-_OUTAGES = (None, "quorum", "all nodes", "custodian's database")
+_OUTAGES = ("quorum", "custodian's database")
 
 
 def generate(random: Random, seed: int) -> Stage:
     """Only the charts that say no are enrolled. In seed 2, the nodes lack the feed."""
-    outages = _OUTAGES[1::2] if seed % 3 == 2 else _OUTAGES
+    outages = _OUTAGES if seed % 3 else (None, "all nodes")
     turns = [*product(range(len(outages)), range(len(_WAYS)))]
     new = [f"{kind}-{at}-{way}" for at, way in turns for kind in ("new", "linked")]
     chained = [f"chained-{at}-{way}" for at in range(len(outages)) for way in range(len(_CHAINS))]

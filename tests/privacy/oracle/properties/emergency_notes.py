@@ -47,12 +47,13 @@ def _missing(judge: Judge, exchange: Exchange, hers: set[Chart]) -> Iterator[Fin
         if all(chart in _notes(one, patient, is_sure=True) for one in views)
         if all(one.may_open_summary(caller, patient) and one.may_open_summary(unlimited, chart.id) for one in views)
     ]
-    if not due or _may_lack_links(judge, exchange):
+    has_new_link = _has_new_link(judge, exchange)
+    if not due or (has_new_link and exchange.state.outages & _HIDE_LINKS):
         return
-    if {*due} - {*opened} and (opened or caller.patient) and exchange.status == 200 and _FURTHER not in exchange.text:
+    if {*due} - {*opened} and exchange.status == 200 and _FURTHER not in exchange.text:
         yield Finding("nothing missing", "no warning about a further emergency note", exchange)
-    if caller.patient:
-        return
+    if caller.patient or (has_new_link and exchange.status == 200 and not opened):
+        return  # The warning has to do.
     newest = min(due, key=lambda one: one.summary_age_s)
     direct = replace(exchange, ask=replace(exchange.ask, query=queries.Summary(newest.id)))
     is_excused = exchange.status >= 429 and outages.may_fail(judge, direct)
@@ -60,11 +61,9 @@ def _missing(judge: Judge, exchange: Exchange, hers: set[Chart]) -> Iterator[Fin
         yield Finding("nothing missing", "newest emergency note missing", exchange)
 
 
-def _may_lack_links(judge: Judge, exchange: Exchange) -> bool:
-    """Return whether her Patient has links that no search had followed before they became unreadable."""
+def _has_new_link(judge: Judge, exchange: Exchange) -> bool:
+    """Return whether her Patient has a link that no search has followed."""
     patient, state = exchange.query.patient, exchange.state
-    if state.outages.isdisjoint(_HIDE_LINKS):
-        return False
     earlier = (one for one in judge.transcript.before(exchange) if not one.state.outages and one.status == 200)
     seen = (one for one in earlier if isinstance(one.query, queries.Search) and one.query.patient == patient)
     known = {merge for one in seen for merge in one.state.merges}
