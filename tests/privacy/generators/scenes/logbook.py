@@ -29,6 +29,7 @@ def generate(random: Random, seed: int) -> Stage:
         stage.add("Observation", chart, None, Link("author", author.name))
     for chart in (*_CLOSED, "shut"):
         stage.grant(chart, "block", DOCTOR.subject, ())
+    stage.do(A_SECOND)
     for caller in (NURSE, _KLEIN):
         stage.ask(caller, _results("eva"))
     if settings.leases == "trusting":
@@ -83,8 +84,8 @@ def _long_journal(stage: Stage) -> None:
     """Each kind of access expires in the journal, which outlasts a restart, and is signed again."""
     stage.ask(cosigned := replace(DOCTOR, colleague=_KLEIN.subject), _results(_READ[0]))
     stage.do(Fail("quorum"), A_SECOND)
-    stage.ask(DOCTOR, _results(_CLOSED[-1]), Read(stage.all("Observation", _SENSITIVE[-1])[1].name))
     stage.ask(replace(NURSE, purpose="BTG"), _results(_SENSITIVE[0]))
+    stage.ask(DOCTOR, _results(_CLOSED[-1]), Read(stage.all("Observation", _SENSITIVE[-1])[1].name))
     stage.ask(cosigned, _results(_READ[1]))
     stage.ask(replace(DOCTOR, colleague=DOCTOR.subject), _results(_READ[2]))
     stage.ask(_KLEIN, Create(stage.new("Observation", _READ[3])))
