@@ -112,6 +112,10 @@ class Patients:
             if "later by itself" not in str(error):
                 raise
 
+    async def merge_in_database(self, *charts: str) -> None:
+        pids = map(self._custodian.pid, charts)
+        await self._custodian.service.patients.change(lambda patients: patients.decide(*pids, is_merged=True))
+
     async def separate(self, *charts: str) -> None:
         await self._desk.separate(*map(self._custodian.pid, charts))
 
