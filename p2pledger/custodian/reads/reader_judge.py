@@ -198,7 +198,7 @@ async def _proxy_rows(ledger: LedgerClient, account: AccountKey, judge: PatientJ
 
 
 async def _names(cards: Cards, held: PatientConsents, loaded: Sequence[ConsentCard]) -> tuple[ActorOpening, ...]:
-    """Return the readers whom her consents name. The cards of one that she has just signed are still in its proposal."""
+    """Return the readers whom her consents name. A newly signed one still has its cards in the proposal."""
     known = {card.consent_id for card in loaded}
     pids = [one.pid for one in held.identities if any(x.terms.consent_id not in known for x in one.consents)]
 

@@ -1,4 +1,4 @@
-"""Contracts end in an outage. The end was listed long before it, just before it, or while the chain could not note it."""
+"""Contracts end in an outage. The end was listed long before it, just before it, or during it."""
 
 from dataclasses import replace
 from random import Random

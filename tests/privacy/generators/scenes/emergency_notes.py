@@ -43,7 +43,7 @@ def generate(random: Random, seed: int) -> Stage:
     late = {f"late-{n}-{m}": (x, how) for n, x in enumerate(failures) for m, how in enumerate(_late(x, seed))}
     ages = (
         {"single": 60, "distant-third": None, "unseen": None, _twin("unseen"): 60}
-        | {name: 60 for name in late}
+        | dict.fromkeys(late, 60)
         | {_twin(name): None for name in late}
     )
     for name, (_, own, other) in pairs.items():

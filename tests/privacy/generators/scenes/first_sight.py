@@ -1,4 +1,4 @@
-"""Each kind of request is the first to meet a Patient, in each outage. Her duplicate, or that one's, may have said no."""
+"""Each kind of request is the first to meet a Patient, in each outage. A duplicate may have said no."""
 
 from collections.abc import Callable
 from dataclasses import replace
