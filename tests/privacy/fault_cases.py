@@ -49,6 +49,17 @@ _THEIRS = {"site": THEIRS, "chart": _THEIR_ANN.id}
 _GLASS, _UNSETTLED = replace(_DOCTOR, purpose="BTG"), replace(_ALL, number=2, is_signed_elsewhere=True)
 
 FAULT_CASES = {
+    "a refusal that cannot be journalled tells a closed chart from an unknown patient": _case(
+        _OPEN,
+        [_RESULT],
+        Search("Observation", "twin"),
+        Consent(1, "ann", "block", _DOCTOR.subject, ()),
+        Wait(2),
+        Fail("quorum", ("database",)),
+        Wait(2),
+        _RESULTS,
+        charts=(_ANN, _TWIN),
+    ),
     "a consent that she has just signed closes her chart while the database takes no writes": _case(
         _OPEN, [_RESULT], _RESULTS, _UNSETTLED, Fail("custodian's database"), Ask(_GLASS, _RESULTS)
     ),

@@ -34,3 +34,16 @@ def fault(name: str, fixed_by: str) -> Callable:
         return how
 
     return register
+
+
+@fault(
+    "a refusal that cannot be journalled tells a closed chart from an unknown patient",
+    "the same answer for both while neither the chain nor the journal takes an access",
+)
+def _unjournalled_refusal(judge: Judge, finding: Finding) -> bool:
+    exchange, chart = finding.exchange, getattr(finding.exchange.query, "patient", None)
+    is_unrecorded = exchange.status == 503 and "cannot record this request" in exchange.text
+    is_down = {"quorum", "database"} <= exchange.state.outages and not exchange.state.settings.has_spool
+    if finding.property != "no difference" or not (chart and is_unrecorded and is_down):
+        return False
+    return all(one.is_closed(exchange.ask.caller, chart) for one in judge.views(exchange))
