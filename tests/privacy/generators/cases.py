@@ -21,21 +21,30 @@ from tests.privacy.generators.scenes import (
     broken_lookups,
     contracts,
     crowd,
+    damaged_vault,
+    desks,
     emergency_notes,
     failing_server,
     feed,
     first_sight,
     hung,
+    interfaces,
+    interruptions,
     last_minute,
+    letters,
     logbook,
     long_chart,
+    long_partner,
     night_shift,
+    partners,
     protection,
     read_only,
     relapse,
+    retries,
     review,
     sequels,
     stays,
+    transfers,
     unsettled,
     vault_feed,
     vault_ways,
@@ -50,8 +59,11 @@ SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "l
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
 SCENES |= {"emergency-notes": emergency_notes, "contracts": contracts, "first-sight": first_sight}
 SCENES |= {"logbook": logbook, "unsettled": unsettled}
+SCENES |= {"partners": partners, "damaged-vault": damaged_vault, "long-partner": long_partner}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
+SCENES |= {"letters": letters, "retries": retries, "transfers": transfers, "desks": desks}
+SCENES |= {"interfaces": interfaces, "interruptions": interruptions}
 SCENES |= {"sequels": sequels, "broken-lookups": broken_lookups, "last-minute": last_minute}
 
 
