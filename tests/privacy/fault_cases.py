@@ -46,7 +46,39 @@ _LABORATORY, _OTHER_TYPES = (
 )
 _THEIRS = {"site": THEIRS, "chart": _THEIR_ANN.id}
 
+_GLASS, _UNSETTLED = replace(_DOCTOR, purpose="BTG"), replace(_ALL, number=2, is_signed_elsewhere=True)
+
 FAULT_CASES = {
+    "a refusal that cannot be journalled tells a closed chart from an unknown patient": _case(
+        _OPEN,
+        [_RESULT],
+        Search("Observation", "twin"),
+        Consent(1, "ann", "block", _DOCTOR.subject, ()),
+        Wait(2),
+        Fail("quorum", ("database",)),
+        Wait(2),
+        _RESULTS,
+        charts=(_ANN, _TWIN),
+    ),
+    "a consent that she has just signed closes her chart while the database takes no writes": _case(
+        _OPEN, [_RESULT], _RESULTS, _UNSETTLED, Fail("custodian's database"), Ask(_GLASS, _RESULTS)
+    ),
+    "a command ignores an exclusion whose cards are still in its proposal": _case(
+        replace(_VAULT, is_newest_protocol=False),
+        [_SECRET],
+        _ALL,
+        _RESULTS,
+        replace(_UNSETTLED, excludes=Selection("label", "PSY")),
+        Wait(2),
+        Ask(replace(_DOCTOR, purpose="TREAT"), Open("ann", "record get")),
+    ),
+    "a summary does not mention the emergency note of a duplicate whose link is new": _case(
+        _OVERLAY,
+        [],
+        Join(_LINKS),
+        Ask(_GLASS, Summary("ann")),
+        charts=(_ANN, replace(_TWIN, has_emergency_summary=True)),
+    ),
     "a file is served if the documents that the gateway happens to know are visible": _case(
         _OVERLAY,
         [

@@ -12,6 +12,7 @@ from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.known_faults import FAULTS, Fault
 from tests.privacy.oracle.properties import (
     calls,
+    emergency_notes,
     exports,
     lists,
     logged,
@@ -20,6 +21,7 @@ from tests.privacy.oracle.properties import (
     no_memory,
     nothing_forbidden,
     nothing_missing,
+    outage_log,
     pages,
     sources,
     writes,
@@ -32,6 +34,8 @@ _CHECKS = (
     nothing_forbidden.check_notifications,
     nothing_missing.check,
     logged.check,
+    emergency_notes.check,
+    outage_log.check,
     writes.check,
     messages.check,
     pages.check,

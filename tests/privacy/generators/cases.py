@@ -20,17 +20,21 @@ from tests.privacy.generators.scenes import (
     blackout,
     broken_lookups,
     cohorts,
+    contracts,
     crowd,
     damaged_vault,
     desks,
+    emergency_notes,
     failing_server,
     feed,
+    first_sight,
     half_answers,
     hung,
     interfaces,
     interruptions,
     last_minute,
     letters,
+    logbook,
     long_chart,
     long_partner,
     night_shift,
@@ -45,6 +49,7 @@ from tests.privacy.generators.scenes import (
     stays,
     strays,
     transfers,
+    unsettled,
     vault_feed,
     vault_ways,
 )
@@ -56,6 +61,8 @@ from tests.privacy.oracle.steps import Ask, Case, Restart
 
 SCENES = {"blackout": blackout, "crowd": crowd, "feed": feed, "stays": stays, "long-chart": long_chart}
 SCENES |= {"protection": protection, "vault-feed": vault_feed, "vault-ways": vault_ways, "night-shift": night_shift}
+SCENES |= {"emergency-notes": emergency_notes, "contracts": contracts, "first-sight": first_sight}
+SCENES |= {"logbook": logbook, "unsettled": unsettled}
 SCENES |= {"partners": partners, "damaged-vault": damaged_vault, "long-partner": long_partner}
 SCENES |= {"backlog": backlog, "review": review, "read-only": read_only, "relapse": relapse}
 SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hung}
