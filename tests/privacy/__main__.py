@@ -1,7 +1,7 @@
 """Run chosen seeds of the privacy test. The first new finding ends the run with status 1.
 
 python -m tests.privacy                                    the long run: every seed in every mode
-python -m tests.privacy --cpu-minutes 10                   as much of it as fits, with the modes in turn
+python -m tests.privacy --cpu-minutes 10                   as much of it as fits, the most telling cases first
 python -m tests.privacy --mode overlay,merged --seeds 0-49
 python -m tests.privacy --mode vault --seeds 17 --shrink   replay a failure, and print a smaller case that has it
 """

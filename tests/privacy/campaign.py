@@ -1,9 +1,13 @@
-"""How many cases the short and the long run have in each mode."""
+"""How many cases the short and the long run have in each mode, and in which order they run."""
 
-from tests.privacy.generators.cases import SCENES, generate
+from functools import cache
+from pathlib import Path
+
+from tests.privacy.generators.cases import generate
 from tests.privacy.runner import Result, run_case
 from tests.privacy.vendors import excuses, with_vendor
 
+FIRST_CASES = Path(__file__).with_name("first_cases.txt")
 SHORT_RUN = {"ward": 2, "vault-ward": 1, "stays": 1, "protection": 2} | {
     "overlay": 5,
     "vault": 1,
@@ -64,14 +68,16 @@ VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))
 """The modes and seeds that run in front of each vendor's mock."""
 
 
-def turn_of(mode: str, seed: int) -> float:
-    """Return when a case runs. The modes take turns, and the scenes come early, because each tries so much.
+@cache
+def first_cases() -> tuple[tuple[str, int], ...]:
+    """Return the modes and seeds that `ranking.py` has found to reach most."""
+    return tuple((mode, int(seed)) for mode, seed in map(str.split, FIRST_CASES.read_text("utf-8").splitlines()))
 
-    The first four seeds of a scene have most of its variants.
-    """
-    if mode not in SCENES:
-        return seed / LONG_RUN[mode]
-    return (seed - 2) / 400 if seed < 4 else seed / 100
+
+def turn_of(mode: str, seed: int) -> float:
+    """Return when a case runs: the ranked ones come first, and then the modes take turns."""
+    first = first_cases()
+    return first.index((mode, seed)) - len(first) if (mode, seed) in first else seed / LONG_RUN[mode]
 
 
 def run_seed(mode: str, seed: int, vendor: str = "") -> Result:

@@ -22,6 +22,7 @@ from tests.privacy.oracle.consents import EXPIRY_S
 from tests.privacy.oracle.queries import Download, Message, NextPage, Plain, Query
 from tests.privacy.oracle.readers import CARER, STAFF, Caller, Scope
 from tests.privacy.oracle.records import OURS, Chart, Record
+from tests.privacy.oracle.state import State
 from tests.privacy.oracle.transcript import Exchange, Transcript
 
 _PAUSE_S = 0.02
@@ -44,7 +45,7 @@ def play(case: steps.Case, without: Collection[str] = (), every: Sequence[Record
         async with trio.open_nursery() as nursery:
             installation = Installation(on, nursery, Path(folder), start, every or case.records)
             await installation.start()
-            player = _Player(installation, transcript)
+            player = Player(installation, transcript)
             nursery.start_soon(player.expire_consents)
             for number, step in enumerate(case.steps):
                 used.clear()
@@ -71,12 +72,16 @@ def _without(step: steps.Step, names: Collection[str]) -> steps.Step:
     return step
 
 
-class _Player:
+class Player:
     def __init__(self, installation: Installation, transcript: Transcript) -> None:
         self._installation, self._transcript = installation, transcript
         self._bookmarks, self._tokens = Bookmarks(), dict[object, str]()
         self._origins: dict[Query, Exchange] = {}
         self._bookmarks.calls = Calls(installation)
+
+    @property
+    def state(self) -> State:
+        return self._installation.state
 
     async def take(self, number: int, step: steps.Step) -> None:
         await trio.sleep(_PAUSE_S)

@@ -172,18 +172,8 @@ def _is_in_our_chart(exchange: Exchange, record: Record | None) -> bool:
 
 def _has_warning(exchange: Exchange) -> bool:
     if isinstance(exchange.query, queries.Summary) and exchange.status == 200:
-        return any(
-            words in exchange.text
-            for words in (
-                "could not",
-                "may be missing",
-                "incomplete",
-                "not answer",
-                "not included",
-                "from a copy",
-                "refuses to list",
-            )
-        )
+        phrases = ("could not", "may be missing", "incomplete", "not answer", "not included", "from a copy")
+        return any(words in exchange.text for words in (*phrases, "refuses to list"))
     has_header = any(name == "warning" and "left out" in text for one in exchange.replies for name, text in one.headers)
     return (
         has_header
