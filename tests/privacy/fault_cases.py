@@ -58,7 +58,8 @@ FAULT_CASES = {
         Fail("quorum", ("database",)),
         Wait(2),
         _RESULTS,
-        charts=(_ANN, _TWIN),
+        _RESULTS,
+        charts=(_TWIN, _ANN),
     ),
     "a consent that she has just signed closes her chart while the database takes no writes": _case(
         _OPEN, [_RESULT], _RESULTS, _UNSETTLED, Fail("custodian's database"), Ask(_GLASS, _RESULTS)
