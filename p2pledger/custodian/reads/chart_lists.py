@@ -185,9 +185,9 @@ class ChartLists:
         handle = partial(self._custodian.handle, request.pid)
         async with self._listing:
             chart, manifests = await self._chart(request.pid)
-            preview, cards = await self._preview(judge, request, manifests), await self._cards.of(request.pid)
+            preview = await self._preview(judge, request, manifests)
             refs = await preview.in_doubt(
-                chart, cards, (handle("author", UNKNOWN), handle("encounter", encounter_name(UNKNOWN)))
+                chart, judge.own_cards, (handle("author", UNKNOWN), handle("encounter", encounter_name(UNKNOWN)))
             )
         types = {entry.resource_type for one in manifests for entry in one.entries if one.ref(entry.index) in refs}
         return DoubtsReply(tuple(sorted(types)), is_closed)
@@ -206,7 +206,7 @@ class ChartLists:
         if request.purpose == "BTG" or judge.who.reader is None:
             return None
         closing = {one.id for one in judge.denials_for(request.purpose) if one.is_total}
-        cards = (one for one in await self._cards.of(request.pid) if one.consent_id in closing)
+        cards = (one for one in judge.own_cards if one.consent_id in closing)
         own = [one for one in cards if presented_actor(one.actor, judge.who.reader) is not None]
         # The most specific name is the one that an exception has.
         return next((one.dump() for one in sorted(own, key=_is_for_organisation)), None)
@@ -217,7 +217,7 @@ class ChartLists:
             if not chart.entries:
                 return AllowedReply(())
             preview = await self._preview(judge, request, manifests)
-            parts = await self._parts(preview, chart)
+            parts = await preview.allowed(chart, judge.own_cards)
             codes.update(preview.codes)
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         return AllowedReply(tuple(_allowed_part(part, chart, entries) for part in parts))
@@ -329,15 +329,16 @@ class ChartLists:
             if mark or (not manifests and await self._may_lack_all(request.pid)):  # Then "none recorded" is unknown.
                 coverage = {name: "limited" if level == "full" else level for name, level in coverage.items()}
             chart = replace(chart, entries=tuple(one for one in chart.entries if one.resource_class in wanted))
-            preview = await self._preview(await self._judge(reader, request.pid, colleague), request, manifests)
+            judge = await self._judge(reader, request.pid, colleague)
+            preview = await self._preview(judge, request, manifests)
             if not chart.entries:
                 parts = []
             elif request.purpose == "BTG":  # Breaking the glass opens all records or none, so one stands for all.
                 chart = replace(chart, entries=tuple(one for one in chart.entries if one.original is None))
-                sample = await self._parts(preview, replace(chart, entries=chart.entries[:1]))
+                sample = await preview.allowed(replace(chart, entries=chart.entries[:1]), judge.own_cards)
                 parts = [structs.replace(one, places=tuple(range(len(chart.entries)))) for one in sample]
             else:
-                parts = await self._parts(preview, chart)
+                parts = await preview.allowed(chart, judge.own_cards)
 
             def cut() -> PageReply:
                 entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
@@ -407,14 +408,11 @@ class ChartLists:
             refs = Lineage(manifests).all_of(request.record)[::-1]
             chart = replace(chart, entries=tuple(entry for entry in chart.entries if entry.ref in refs))
             preview = await self._preview(judge, request, manifests)
-            parts = await self._parts(preview, chart) if chart.entries else []
+            parts = await preview.allowed(chart, judge.own_cards) if chart.entries else []
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         allowed = {chart.entries[place].ref for part in parts for place in part.places}
         allowed_parts = tuple(_allowed_part(part, chart, entries) for part in parts)
         return VersionsReply(allowed_parts, tuple(ref for ref in refs if ref in allowed))
-
-    async def _parts(self, preview: AccessPreview, chart: ChartIndex) -> list[RecordGroup]:
-        return await preview.allowed(chart, await self._cards.of(chart.pid))
 
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
         """Return the index of the records that can be served, and their manifests."""

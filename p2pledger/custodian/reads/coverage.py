@@ -51,7 +51,7 @@ class CoverageQuery:
         ordinary, sensitive = set[str](), set[str]()
         judge = await ReaderJudge.of(self.ledger, self.cards, pid, self.reader, self.colleague, linked=linked)
         may_exclude, unknown = self._may_exclude_records(judge.held), (token_bytes(16),)
-        for card in (None, *await self.cards.of(pid)):
+        for card in (None, *judge.own_cards):
             probes = self._probes(pid, card)
             ordinary |= await self._allowed(probes, judge)
             if may_exclude:  # One excluded visit denies every request that does not declare its visits.
@@ -87,7 +87,7 @@ class CoverageQuery:
         held, pid, now_ms = judge.held, judge.held.pid, self.ledger.time.now_ms()
         if not held.has_policies or self.purpose == "BTG":
             return []
-        unknown, cards = (token_bytes(16),), await self.cards.of(pid)
+        unknown, cards = (token_bytes(16),), judge.own_cards
         probes = [_declared(one, now_ms, unknown) for one in self._probes(pid, None)]
         for terms in (one.terms for one in held.consents if one.is_in_force(now_ms) and not only_denies(one)):
             own: list[ConsentCard | None] = [one for one in cards if one.consent_id == terms.consent_id]

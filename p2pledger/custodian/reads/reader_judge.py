@@ -23,7 +23,7 @@ from p2pledger.custodian.reads.deciding_state import NOBODY, asked_consents, cop
 from p2pledger.custodian.reads.external_readers import ReaderDirectory
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health import state_keys
-from p2pledger.health.consent.contracts import AccessRequest, ActorOpening
+from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.denials import Denial
 from p2pledger.health.consent.evaluator import Decision
 from p2pledger.health.consent.older_form import with_exclusions
@@ -68,6 +68,11 @@ class ReaderJudge:
     separated: Sequence[ConsentRule] = ()
     """The rules of the identities that were once merged with hers."""
 
+    @property
+    def own_cards(self) -> list[ConsentCard]:
+        """The cards of this identity alone, which a request for its records can present."""
+        return [one for one in self.cards if one.pid == self.held.pid]
+
     @staticmethod
     async def of(
         ledger: LedgerClient,
@@ -85,13 +90,12 @@ class ReaderJudge:
         chain, now_ms = await copied_chain(ledger), ledger.time.now_ms()
         if chain is not None and _has_both(pid, account, chain.state):
             held, state = chain.consents(pid, unconfirmed, now_ms), cast(StateView, chain.state)
-            all_cards = own_cards + await _merged_cards(cards, held)
-            judge = PatientJudge.on_copy(chain, held, await _names(cards, held, all_cards), now_ms)
+            all_cards = await _all_cards(cards, held, own_cards)
+            judge = PatientJudge.on_copy(chain, held, names_on(all_cards), now_ms)
         else:
             held = await asked_consents(ledger, pid, unconfirmed)
-            all_cards = own_cards + await _merged_cards(cards, held)
-            names = await _names(cards, held, all_cards)
-            judge = PatientJudge.on_reply(partial(_check_at_node, ledger), held, names, ledger)
+            all_cards = await _all_cards(cards, held, own_cards)
+            judge = PatientJudge.on_reply(partial(_check_at_node, ledger), held, names_on(all_cards), ledger)
             state = await ReaderDirectory(lambda: ledger).rows_about(account)
         reader = reader_with_key(account, now_ms, state)
         who = Applicant(account, None if isinstance(reader, Code) else reader, colleague)
@@ -197,17 +201,18 @@ async def _proxy_rows(ledger: LedgerClient, account: AccountKey, judge: PatientJ
     return state
 
 
-async def _names(cards: Cards, held: PatientConsents, loaded: Sequence[ConsentCard]) -> tuple[ActorOpening, ...]:
-    """Return the readers whom her consents name. A newly signed one still has its cards in the proposal."""
-    known = {card.consent_id for card in loaded}
-    pids = [one.pid for one in held.identities if any(x.terms.consent_id not in known for x in one.consents)]
+async def _all_cards(cards: Cards, held: PatientConsents, own: Sequence[ConsentCard]) -> list[ConsentCard]:
+    """Return the cards of all her identities. A newly signed consent still has its cards in the proposal."""
+    loaded = [*own, *await _merged_cards(cards, held)]
+    lacking = {x.terms.consent_id for one in held.identities for x in one.consents} - {x.consent_id for x in loaded}
+    pids = [one.pid for one in held.identities if any(x.terms.consent_id in lacking for x in one.consents)]
 
     def read() -> list[ConsentCard]:
         # The proposals come first, because settling one stores its cards before it removes the proposal.
         return [card for pid in pids for card in (*proposed_cards(cards.tables, pid), *Cards.stored(cards.tables, pid))]
 
     further = await trio.to_thread.run_sync(read) if pids else []
-    return names_on([*loaded, *(card for card in further if card.consent_id not in known)])
+    return [*loaded, *{card.dump(): card for card in further if card.consent_id in lacking}.values()]
 
 
 async def _merged_cards(cards: Cards, held: PatientConsents) -> list[ConsentCard]:

@@ -1,6 +1,7 @@
 """Authorise the requests that reach the custodian service, and route each to its handler."""
 
 from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias, TypeVar, assert_never
 
@@ -69,7 +70,7 @@ from p2pledger.health.wire.api import ConsentsReply, GetConsents
 from p2pledger.health.wire.dry_run_api import CheckPolicies
 from p2pledger.home.store_settings import Location
 from p2pledger.primitives.codec import Record, encode
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.own_keys import with_keys
@@ -535,7 +536,8 @@ class CustodianDispatcher:
         assert_never(request)
 
     async def _list(self, reader: AccountKey, request: _Listing, colleague: AccountKey | None) -> Answer:
-        await self._proposals.settle(request.question.pid if isinstance(request, ListChanged) else request.pid)
+        with suppress(StoreError):  # The judge also finds cards in proposals, so a full disk need not close her chart.
+            await self._proposals.settle(request.question.pid if isinstance(request, ListChanged) else request.pid)
         match request:
             case ListAllowed():
                 return await self._lists.allowed(reader, request)

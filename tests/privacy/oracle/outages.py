@@ -52,7 +52,7 @@ def may_fail(judge: Judge, exchange: Exchange, record: Record | None = None) -> 
         and isinstance(exchange.ask.query, queries.Search | queries.Everything)
     ):
         down -= {"other member"}
-    if settings.mode == "overlay" and not _needs_store(exchange) and _has_read_before(judge, exchange):
+    if settings.mode in ("overlay", "vault") and not _needs_store(exchange) and _has_read_before(judge, exchange):
         down -= {"custodian's database"}
     down -= {"staff export", *["copies"] * (down == {"copies"})}
     if record and goes_on_without_a_type(exchange):

@@ -25,8 +25,8 @@ _CHOICES = {
 
 
 def generate(random: Random, seed: int) -> Stage:
-    """In a vault (even seeds), each way in takes the place of an outage. Only the hospital enforces version 3."""
-    mode, turns = ("overlay", _OUTAGES) if seed % 2 else ("vault", _WAYS)
+    """In a vault (even seeds), the ways in take the place of most outages. Only the hospital enforces version 3."""
+    mode, turns = ("overlay", _OUTAGES) if seed % 2 else ("vault", (*_WAYS, "custodian's database"))
     charts = {(turn, kind): f"{kind}-{at}" for (at, turn), kind in product(enumerate(turns), _CHOICES)}
     twins = {one: f"{one}-twin" for (_, kind), one in charts.items() if kind == "merged"}
     settings = settings_for(random, mode=mode, has_spool=True, is_newest_protocol=seed % 4 in (0, 3))
@@ -44,7 +44,9 @@ def generate(random: Random, seed: int) -> Stage:
         stage.do(A_SECOND, Fail(turn if turn in _OUTAGES else None), A_SECOND)
         if turn not in _WAYS[1:]:  # The harness cannot break the glass without a gateway.
             stage.ask(replace(DOCTOR, purpose="BTG"), _read(mine["ban"], turn))
-        stage.ask(replace(DOCTOR, purpose="TREAT" if turn in _WAYS else None), *(_read(x, turn) for x in mine.values()))
+        stage.ask(
+            replace(DOCTOR, purpose="TREAT" if mode == "vault" else None), *(_read(x, turn) for x in mine.values())
+        )
         stage.do(Fail(None))
     return stage
 
