@@ -38,6 +38,8 @@ REPLY_BYTES_MAX = MEMBER_FRAME_BYTES_MAX - 16_384
 """The size limit for the records in one reply, which leaves room for their keys. The largest possible record fits."""
 _FINAL_PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6)
 """The delays between retries while the custodian's node has not seen the access yet."""
+_NOT_STORED = ("is not in the vault", "is not in any store")
+"""How a vault reports a lost file, without and with replicas. A lagging node or an outage has the same codes."""
 
 
 class RecordService:
@@ -154,13 +156,19 @@ class VaultSource:
             yield lambda question: connection.ask(question, RecordsReply)
 
 
+def is_damage(error: Exception) -> bool:
+    """Return whether a read has failed because a record's file is lost or altered."""
+    is_altered = isinstance(error, Rejected) and error.code is Code.E_COMMIT_MISMATCH
+    return is_altered or any(words in str(error) for words in _NOT_STORED)
+
+
 async def _once_final(ask: Callable[[], Awaitable[RecordsReply]]) -> RecordsReply:
     """Retry on E_NOT_FOUND, because the custodian's node may be a block behind the one that proved the access."""
     for pause_s in _FINAL_PAUSES_S:
         try:
             return await ask()
         except Rejected as error:
-            if error.code is not Code.E_NOT_FOUND:
+            if error.code is not Code.E_NOT_FOUND or is_damage(error):
                 raise
         await trio.sleep(pause_s)
     return await ask()

@@ -11,7 +11,7 @@ from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
-from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.errors import DAMAGED_RECORD, NOT_FOUND
 from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.includes import IncludedRecords
 from p2pledger.gateway.operations.record_graphs import around_composition
@@ -25,7 +25,7 @@ from p2pledger.gateway.search.paging import COUNTED_MAX, WHOLE, Parameters
 from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid, ledger_basis
 from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.provenance import custodian_reference
-from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.source import RecordSource, damage_among
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.stored import ETAG, RecordWriter, Stored
 from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX
@@ -111,7 +111,7 @@ class Reads:
         except RequestError as failure:
             raise (RequestError(NOT_FOUND) if failure.fault.status == 403 else failure) from failure
         if not page.records:
-            raise RequestError(NOT_FOUND)
+            raise RequestError(DAMAGED_RECORD if damage_among(page.warnings) else NOT_FOUND)
         # The identifiers come from our own record, which another custodian's consent does not open.
         is_ours_open = await self.directory.pid(patient) in {one.grant.pid for one in page.records}
         found: list[dict[str, Any]] = [

@@ -16,7 +16,7 @@ from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.number_holders import chart_to_search
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
-from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE, NO_SERVICE
+from p2pledger.gateway.errors import DAMAGED_RECORD, NEEDS_PATIENT, NO_SCOPE, NO_SERVICE
 from p2pledger.gateway.operations.cursors import CURSOR, Cursors, PageCursor
 from p2pledger.gateway.operations.includes import IncludedRecords
 from p2pledger.gateway.operations.joins import JoinedSearch
@@ -37,7 +37,7 @@ from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.search.type_filters import NOT_FILTERABLE, TYPE_FILTER, type_filters_in
 from p2pledger.gateway.sources.ledger import search_ledger
 from p2pledger.gateway.sources.merged import upstream_source
-from p2pledger.gateway.sources.source import RecordSource, merge_doubt_among
+from p2pledger.gateway.sources.source import RecordSource, damage_among, merge_doubt_among
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.health.fhir.directory_types import EQUIPMENT
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -263,14 +263,18 @@ class SearchPages(Value, frozen=True):
             if cursor.is_cut and cursor.start + cursor.count > len(order):
                 order, cursor = await self._extended(order, cursor)
             page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
-            return replace_field(page.with_warnings(cursor.warnings), may_tell_total=cursor.has_total), cursor
+            has_total = cursor.has_total and not damage_among(page.warnings)
+            return replace_field(page.with_warnings(cursor.warnings), may_tell_total=has_total), cursor
         bare_total = Slice(cursor.start, only_counts=True)
         part = Slice(cursor.start, cursor.count, enough=cursor.enough) if cursor.count else bare_total
         page = (await self._results(cursor, part)).with_warnings(cursor.warnings)
         if cursor.patient is not None and not page.order and (refused := refusal_among(page.warnings)):
             raise RequestError(refused)  # An empty list of allergies would read as "none", whatever the warning says.
         _require_countable(cursor, page.warnings)
-        if merge_doubt_among(page.warnings):
+        is_empty = not (page.records or page.is_cut or _has_more(cursor, page))
+        if damage_among(page.warnings) and (is_empty or not cursor.count):
+            raise RequestError(DAMAGED_RECORD)  # Neither an empty list nor a count would look like a failure.
+        if merge_doubt_among(page.warnings) or damage_among(page.warnings):
             page = replace_field(page, may_tell_total=False)
         key = fingerprint(page.order, page.total)
         if cursor.order not in (b"", key):

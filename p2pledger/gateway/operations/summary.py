@@ -31,7 +31,7 @@ from p2pledger.gateway.operations.summary_sections import (
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
-from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.source import RecordSource, damage_among
 from p2pledger.gateway.time_limits import time_left_s
 from p2pledger.gateway.upstream.client import is_outage, responses_within
 from p2pledger.gateway.upstream.notices import outage_warning
@@ -226,7 +226,9 @@ class SummaryRecords:
                 await included.add_by_id(records, wanted, self.patient)
             except RequestError as failure:
                 return _Found((), [_FAILED] if is_outage(failure) else [])
-            return _Found((), [_FAILED] if outage_warning(kind) in included.warnings else [])
+            return _Found(
+                (), [_FAILED] if outage_warning(kind) in included.warnings else damage_among(included.warnings)
+            )
         return _Found((), [_FAILED])
 
     def _products(self, included: IncludedRecords, records: Sequence[GrantedRecord]) -> dict[str, GrantedRecord]:

@@ -21,7 +21,7 @@ from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
 from p2pledger.gateway.disclosure.timing import DecisionTiming
-from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
+from p2pledger.gateway.errors import DAMAGED_RECORD, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
@@ -30,7 +30,7 @@ from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource, SourceAnswer
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.same_ids import different_records, is_one_party, several_records
-from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.source import RecordSource, damage_among
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.health.fhir.directory_types import CORE_DIRECTORY, DIRECTORY
 from p2pledger.health.fhir.search.ranking import Ranking
@@ -235,6 +235,8 @@ class MergedReader:
             answer = await source.search(search, Slice(ranking=Ranking()))
             if answer.fault is not None and (answer.fault.status >= 429 or answer.fault is CANNOT_COSIGN):
                 raise RequestError(replace(answer.fault, text=" ".join(answer.warnings)))
+            if damage_among(answer.warnings):
+                raise RequestError(DAMAGED_RECORD)
             records = () if answer.page is None else answer.page.records
             self._remember(search, records)
             attached = (one.attach(item) for one in records for item in one.referenced if name_of(item) in wanted)

@@ -18,11 +18,18 @@ MERGED_UNNAMED = (
 MERGE_UNKNOWN = "The records of a merged chart may be missing, because the vault service is unavailable."
 MERGED_NOT_ENROLLED = "The records of a merged chart may be missing, because the hospital's database is unavailable."
 _MERGE_DOUBTS = (MERGED_UNNAMED, MERGE_UNKNOWN, MERGED_NOT_ENROLLED, LINKS_UNKNOWN)
+DAMAGED = "has a lost or damaged record of this patient, so this answer may be incomplete. Ask the patient"
+"""The warning about a damaged vault, which follows its custodian's name."""
 
 
 def merge_doubt_among(warnings: Iterable[str]) -> str | None:
     """Return the warning that a failure may have kept a merged chart out of a search, with any source's name."""
     return next((one for one in warnings if one.endswith(_MERGE_DOUBTS)), None)
+
+
+def damage_among(warnings: Iterable[str]) -> list[str]:
+    """Return the warnings that a lost or altered file has kept records out of a search."""
+    return [one for one in warnings if one.endswith(f"{DAMAGED}.")]
 
 
 class RefusalWithWarning(RequestError):

@@ -29,7 +29,6 @@ from p2pledger.gateway.errors import (
     NO_LEDGER,
     NO_METHOD,
     NOT_FOUND,
-    fault_of,
 )
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.labels.stays import like_reduced
@@ -51,7 +50,7 @@ from p2pledger.gateway.sources.same_ids import (
     require_one_file,
     several_records,
 )
-from p2pledger.gateway.sources.source import MERGED_NOT_COVERED, MERGED_UNNAMED, RefusalWithWarning
+from p2pledger.gateway.sources.source import DAMAGED, MERGED_NOT_COVERED, MERGED_UNNAMED, RefusalWithWarning
 from p2pledger.gateway.sources.table_links import TableLinks
 from p2pledger.gateway.sources.vault_files import STORED_FILE, VaultFiles, document_for, is_file_named
 from p2pledger.gateway.sources.vault_ids import (
@@ -88,7 +87,7 @@ from p2pledger.health.fhir.inheritance import RecordLinks
 from p2pledger.health.fhir.meta import with_meta
 from p2pledger.health.fhir.search.ranking import date_text
 from p2pledger.health.fhir.spans import ExtractedResource, read
-from p2pledger.health.records.commitments import FHIR_JSON
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.records.lost_labels import dump
 from p2pledger.records.reader import OpenedRecord
@@ -97,8 +96,8 @@ from p2pledger.records.wire.custodian_wire import DOUBT_MARK, LOSS_MARK, OPEN_MA
 from p2pledger.service.http.errors import Fault, RequestError
 
 T = TypeVar("T")
+_Finish = Callable[[GrantedRecord, OpenedRecord], GrantedRecord]
 _FROM_A_COPY = "may come from a copy, which can lack the newest, and withholds any that a restriction might cover"
-_DAMAGED = "may be missing, because a stored record there is lost or damaged"
 _PARTLY_OPEN = "Records are missing, because this chart takes several accesses, and some were denied."
 _NO_PATIENT = "This patient is registered, but the vault has no Patient record of hers that you may see."
 _NO_LAST_UPDATED = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
@@ -461,16 +460,7 @@ class VaultReader:
     ) -> Page:
         """Search a patient's records at all custodians, newest first. Refuse if the reader may see nothing."""
         self.locator.note_current(query, patient)
-        try:
-            return await _with_retry(lambda: self._search(query, resource_types, patient, parameters, part))
-        except (RequestError, Rejected, ExceptionGroup) as error:
-            others = ", ".join(vault.name for vault in self.vaults if vault.is_foreign)
-            if fault_of(error) is DAMAGED_RECORD and others:  # Another member's damage must not close our own chart.
-                ours = replace(self, vaults=[vault for vault in self.vaults if not vault.is_foreign])
-                with suppress(RequestError):
-                    page = await ours.search(query, resource_types, patient, parameters, part)
-                    return replace(page.with_warnings([f"Records of {others} {_DAMAGED}."]), is_merged=True)
-            raise
+        return await _with_retry(lambda: self._search(query, resource_types, patient, parameters, part))
 
     async def _search(
         self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
@@ -494,7 +484,7 @@ class VaultReader:
         others = {one.ticket.pid: one for one in reversed(readable) if one.ticket.pid != chart_grant.pid}
         chart_grants = [chart_grant, *(self._grant(requester, one) for one in others.values())]
         timeouts_s = {vault.custodian.organisation: vault.timeout_s for vault in self.vaults}
-        open_records = partial(self._open, query, requester, patient)
+        open_records = partial(self._open_intact, query, requester, patient, warnings)
         search = VaultSearch(query, requester, resource_types[0], filters, open_records, chart_grants, timeouts_s)
         page = await search.page(_by_key(_newest_first(readable, {*resource_types}, parameters)), part)
         page = await self._remember(query, requester, page)
@@ -695,7 +685,7 @@ class VaultReader:
         found = [one for one in readable if one.record.resource_type in resource_types]
         for start in range(0, len(found) or 1, _EXPORT_BATCH_SIZE):
             part = {_version_key(one): one for one in found[start : start + _EXPORT_BATCH_SIZE]}
-            opened = await self._open(query, requester, patient, part, _with_proof)
+            opened = await self._open_intact(query, requester, patient, warnings, part, _with_proof)
             if any(one.item.place == STORED_FILE for one in opened):  # No proof is about what the gateway has written.
                 opened, warnings = [one for one in opened if one.item.place != STORED_FILE], [*warnings, _NOT_EXPORTED]
             files = (f"Binary/{name}" for one in opened for name in linked_files(one.item))
@@ -812,6 +802,10 @@ class VaultReader:
                 missing[vault.name] = _TOO_OLD
             except (Unavailable, PeerFault, trio.TooSlowError):
                 missing[vault.name] = _SILENT
+            except Rejected as error:
+                if error.code is not Code.E_COMMIT_MISMATCH:
+                    raise
+                missing[vault.name] = DAMAGED  # An altered manifest may be what hides the chart's other records.
 
         pids = {vault.name: pid for vault, pid in await self._charts(patient) if query.is_about(patient)}
         began = trio.current_time()
@@ -846,12 +840,40 @@ class VaultReader:
         requester: Requester,
         patient: str,
         wanted: Mapping[str, Readable],
-        finish: Callable[[GrantedRecord, OpenedRecord], GrantedRecord] = lambda record, _: record,
+        finish: _Finish = lambda record, _: record,
     ) -> list[GrantedRecord]:
-        """Decrypt the records under these keys. A file that was stored by itself becomes a DocumentReference."""
-        found, opened = list[GrantedRecord](), await self.sessions.open(requester, [*wanted.values()])
-        is_taken = dict[tuple[bytes, str], bool]()
-        for (key, one), content in zip(wanted.items(), opened, strict=True):
+        """Decrypt the records under these keys. Raise DAMAGED_RECORD unless all of them are intact."""
+        opened = {one.ref: one for one in await self.sessions.open(requester, [*wanted.values()])}
+        return [finish(*pair) for pair in await self._as_served(query, requester, patient, wanted, opened)]
+
+    async def _open_intact(
+        self,
+        query: RecordQuery,
+        requester: Requester,
+        patient: str,
+        warnings: list[str],
+        wanted: Mapping[str, Readable],
+        finish: _Finish = lambda record, _: record,
+    ) -> list[GrantedRecord]:
+        """Decrypt the intact records under these keys, and add to `warnings` if any other is left out."""
+        opened = await self.sessions.open_intact(requester, patient, [*wanted.values()], query.now_ms)
+        damaged = {one.custodian.organisation for one in wanted.values() if one.record.ref not in opened}
+        warnings += (f"{vault.name} {DAMAGED}." for vault in self.vaults if vault.custodian.organisation in damaged)
+        intact = {key: one for key, one in wanted.items() if one.record.ref in opened}
+        return [finish(*pair) for pair in await self._as_served(query, requester, patient, intact, opened)]
+
+    async def _as_served(
+        self,
+        query: RecordQuery,
+        requester: Requester,
+        patient: str,
+        wanted: Mapping[str, Readable],
+        opened: Mapping[RecordRef, OpenedRecord],
+    ) -> list[tuple[GrantedRecord, OpenedRecord]]:
+        """Return each record as it is served and as it is stored. A file by itself becomes a DocumentReference."""
+        found, is_taken = list[tuple[GrantedRecord, OpenedRecord]](), dict[tuple[bytes, str], bool]()
+        for key, one in wanted.items():
+            content = opened[one.record.ref]
             owner = one.duplicate or patient
             if (item := _item(one, owner, await self._links.resolved(requester, one, content))) is None:
                 continue
@@ -862,7 +884,7 @@ class VaultReader:
             if item.resource_type == "Encounter" and self._conceals_reduction(requester):
                 item = like_reduced(item)
             (record,) = self._grant(requester, one).for_records([item], owner, [key])
-            found.append(finish(replace(record, provenance=self._provenance(one, query)), content))
+            found.append((replace(record, provenance=self._provenance(one, query)), content))
         return found
 
     def _conceals_reduction(self, requester: Requester) -> bool:
@@ -894,7 +916,9 @@ def _fault_for(missing: Mapping[str, str]) -> Fault:
     """Return the fault for a request that needs the lists of these custodians, given why each is missing."""
     silent = sorted(name for name, why in missing.items() if why == _SILENT)
     text = f"These custodians did not answer: {', '.join(silent)}."
-    return replace(NO_LEDGER, text=text) if silent else CANNOT_COSIGN
+    if silent:
+        return replace(NO_LEDGER, text=text)
+    return DAMAGED_RECORD if DAMAGED in missing.values() else CANNOT_COSIGN
 
 
 async def _with_retry(read: Callable[[], Awaitable[T]]) -> T:

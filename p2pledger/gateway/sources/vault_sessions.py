@@ -22,7 +22,7 @@ from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.leases.lease import NO_VERDICT
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.disclosure.prediction import PatientChart
-from p2pledger.gateway.errors import DAMAGED_RECORD, NO_LEDGER
+from p2pledger.gateway.errors import DAMAGED_RECORD, NO_LEDGER, NO_SERVICE
 from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
@@ -38,11 +38,11 @@ from p2pledger.primitives.limits import FHIR_ENTRIES_MAX, RELEASE_RECORDS_MAX
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import SealedRecord
 from p2pledger.records.own_keys import open_reply
-from p2pledger.records.reader import OpenedRecord, Source, ask_for, read_records
+from p2pledger.records.reader import OpenedRecord, RecordMismatch, Source, ask_for, read_records
 from p2pledger.records.request_scope import needed
 from p2pledger.records.staff_access import unknown_record, without_basis
 from p2pledger.records.tickets import Ticket
-from p2pledger.records.vault_service import VaultSource
+from p2pledger.records.vault_service import VaultSource, is_damage
 from p2pledger.records.wire.custodian_wire import DOUBT_MARK, LOSS_MARK, OPEN_MARK, AllowedRecord, DoubtsReply
 from p2pledger.records.wire.search_wire import FetchWithKeys
 from p2pledger.service.http.errors import RequestError
@@ -80,12 +80,14 @@ class CachedSource:
     async def fetch(
         self, access_id: bytes, salt: bytes, scope: Sequence[RecordRef], wanted: Sequence[RecordRef]
     ) -> tuple[SealedRecord, ...]:
-        """Return the wanted records, as the vault does. Raise VaultUnreachable."""
+        """Return the wanted records, as the vault does. Raise Rejected or VaultUnreachable."""
         found = {ref: self.cache.get(ref) for ref in wanted}
         missing = [ref for ref in wanted if found[ref] is None]
         try:
             fetched = await self.source.fetch(access_id, salt, scope, missing) if missing else ()
         except (Unavailable, PeerFault) as error:
+            if is_damage(error):  # The vault has answered, and no replica has an intact copy either.
+                raise Rejected(Code.E_NOT_FOUND, str(error)) from error
             raise VaultUnreachable(str(error)) from error
         for record in fetched:
             found[record.ref] = record
@@ -415,39 +417,116 @@ class VaultSessions:
     async def open(self, requester: Requester, wanted: Sequence[Readable]) -> list[OpenedRecord]:
         """Decrypt records, verify them against their commitments, and return them in order.
 
-        Raise Rejected, Unavailable, or DAMAGED_RECORD if the vault has lost one. A rejection ends the session, so the
+        Raise Rejected, Unavailable, or DAMAGED_RECORD if one is lost or altered. A rejection ends the session, so the
         reader's next request asks the chain again.
         """
         found = dict[RecordRef, OpenedRecord]()
-        tickets = {one.ticket.access_id: one for one in wanted}
-        for access_id, first in tickets.items():
-            refs = [one.record.ref for one in wanted if one.ticket.access_id == access_id]
+        for access, refs in _by_access(wanted):
             try:
-                opened = await self._batches.read(access_id, refs, partial(self._read, requester, first))
+                found |= await self._release(requester, access, refs)
             except Rejected as error:
-                self._end_sessions(access_id)
-                if error.code not in (Code.E_NOT_FOUND, Code.E_COMMIT_MISMATCH):
-                    raise
-                for ref in refs:  # A record is cached before it is verified, and must not outlast a repair.
-                    self._cache.pop(ref, None)
-                raise RequestError(DAMAGED_RECORD) from error
-            found.update((one.ref, one) for one in opened)
+                raise (RequestError(DAMAGED_RECORD) if is_damage(error) else self._refused(access, error)) from error
         return [found[one.record.ref] for one in wanted]
 
+    async def open_intact(
+        self, requester: Requester, patient: str, wanted: Sequence[Readable], now_ms: int
+    ) -> dict[RecordRef, OpenedRecord]:
+        """Do what `open` does, but leave out the records that are lost or altered, or whose correction is lost.
+
+        Raise Rejected(E_SUPERSEDED) if a record has only been corrected or erased since it was listed.
+        """
+        found = dict[RecordRef, OpenedRecord]()
+        for access, refs in _by_access(wanted):
+            try:
+                found |= await self._release_intact(requester, access, refs)
+            except Rejected as error:
+                raise self._refused(access, error) from error
+            if lacking := {*refs} - found.keys():
+                listed = await self.records(requester, access.custodian, (patient, access.ticket.pid), now_ms)
+                if not lacking <= {one.record.ref for one in listed}:
+                    raise Rejected(Code.E_SUPERSEDED, "the chart has changed since it was listed")
+        return found
+
+    async def _release_intact(
+        self, requester: Requester, access: Readable, refs: Sequence[RecordRef]
+    ) -> dict[RecordRef, OpenedRecord]:
+        while refs:
+            try:
+                return await self._release(requester, access, refs)
+            except RecordMismatch as mismatch:
+                damaged = {mismatch.ref}
+            except Rejected as error:
+                if not _is_about_a_record(error):
+                    raise
+                damaged = await _unserved(self._source(requester, access), access.ticket, refs)
+                if not damaged:  # The validators know of a correction that the custodian's node has yet to see.
+                    raise
+            refs = [ref for ref in refs if ref not in damaged]
+        return {}
+
+    async def _release(
+        self, requester: Requester, access: Readable, refs: Sequence[RecordRef]
+    ) -> dict[RecordRef, OpenedRecord]:
+        try:
+            opened = await self._batches.read(access.ticket.access_id, refs, partial(self._read, requester, access))
+        except Rejected as error:
+            # A record is cached before it is verified, and must not outlast a repair.
+            for ref in refs if _is_about_a_record(error) else ():
+                self._cache.pop(ref, None)
+            raise
+        return {one.ref: one for one in opened}
+
     async def _read(self, requester: Requester, access: Readable, refs: Sequence[RecordRef]) -> Sequence[OpenedRecord]:
-        custodian, signing = access.custodian, requester.keys.signing
         if needs_no_keys(access.ticket.access_id):
             with suppress(P2PLedgerError):  # The usual way meets the same refusal, or finds a replica.
                 return await _read_with_own_keys(requester, access, refs)
-        source = CachedSource(VaultSource(custodian.address, signing, self._chain, custodian.links), self._cache)
-        return (
-            await read_records(self._ledgers.of(signing), source, access.ticket, refs, choice=self._holders)
-        ).records
+        ledger, source = self._ledgers.of(requester.keys.signing), self._source(requester, access)
+        return (await read_records(ledger, source, access.ticket, refs, choice=self._holders)).records
+
+    def _source(self, requester: Requester, access: Readable) -> CachedSource:
+        custodian, signing = access.custodian, requester.keys.signing
+        return CachedSource(VaultSource(custodian.address, signing, self._chain, custodian.links), self._cache)
+
+    def _refused(self, access: Readable, error: Rejected) -> Exception:
+        """End the sessions of a rejected access, and return the error to raise."""
+        self._end_sessions(access.ticket.access_id)
+        if error.code is Code.E_NOT_FOUND:  # A node that has yet to see the access has not said that she refuses.
+            return RequestError(NO_SERVICE)
+        return Rejected(error.code, error.detail)
 
     def _end_sessions(self, access_id: bytes) -> None:
         for _, session in self._items():
             if any(one.ticket.access_id == access_id for one in session.records):
                 session.until_ms, session.records = 0, ()
+
+
+def _by_access(wanted: Sequence[Readable]) -> list[tuple[Readable, list[RecordRef]]]:
+    """Return one record of each access, and the places of all that are wanted under that access."""
+    accesses = {one.ticket.access_id: one for one in wanted}
+    return [(one, [x.record.ref for x in wanted if x.ticket.access_id == key]) for key, one in accesses.items()]
+
+
+def _is_about_a_record(error: Rejected) -> bool:
+    """Return whether a rejection is due to the state of one record, so that the access still opens the others."""
+    return is_damage(error) or error.code is Code.E_SUPERSEDED
+
+
+async def _unserved(source: Source, ticket: Ticket, refs: Sequence[RecordRef]) -> set[RecordRef]:
+    """Find the records that a vault cannot serve by halving the request, since its rejection does not name them.
+
+    No key is released for this. Raise what the source does for any other reason.
+    """
+    try:
+        for start in range(0, len(refs), RELEASE_RECORDS_MAX):
+            await source.fetch(ticket.access_id, ticket.salt, ticket.scope, refs[start : start + RELEASE_RECORDS_MAX])
+    except Rejected as error:
+        if not _is_about_a_record(error):
+            raise
+    else:
+        return set()
+    if not (half := len(refs) // 2):
+        return {*refs}
+    return await _unserved(source, ticket, refs[:half]) | await _unserved(source, ticket, refs[half:])
 
 
 def _has_same_records(requester: Requester, parts: Sequence[RequestableRecords], held: Sequence[Readable]) -> bool:

@@ -63,7 +63,7 @@ def _ask_about_damage(stage: Stage, damaged: Record, *, is_theirs: bool) -> None
     stage.ask(DOCTOR, Search("Observation", "eva", (("category", damaged.category),)), Summary("eva"))
     stage.ask(DOCTOR, Search("Observation", "gus", shape=_COUNT), Export("patient", ("eva",), types=("Observation",)))
     stage.ask(DOCTOR, NextPage(first_page("ida")))
-    stage.ask(GLASS, results("eva"))
+    stage.ask(GLASS, results("eva"), Everything("eva"), Summary("eva"))
     if not is_theirs:
         stage.ask(replace(DOCTOR, purpose="TREAT"), Open("gus", "console"), Open("eva", "console"))
 

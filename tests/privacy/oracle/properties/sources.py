@@ -19,6 +19,7 @@ from tests.privacy.oracle.transcript import Exchange
 
 _finding = partial(Finding, "nothing missing")
 _OF_A_CHART = queries.Search | queries.Everything | queries.Summary | queries.Docref
+_FILE_DAMAGE = frozenset({"lost files", "altered files"})
 
 
 def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
@@ -28,6 +29,8 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         return
     if isinstance(query, queries.Search) and query.patient is None:
         yield from _list(exchange)
+    elif isinstance(query, queries.Export) and exchange.state.outages & _FILE_DAMAGE:
+        yield from _export(judge, exchange)
     elif isinstance(query, _OF_A_CHART):
         yield from _strangers(judge, exchange)
         yield from _order(exchange)
@@ -116,9 +119,12 @@ def _is_spared(state: State, record: Record, caller: Caller) -> bool:
     if down <= DAMAGE and down:
         damaged = [one for one in state.records if (one.id, one.version) in settings.fragile]
         is_intact = not any((one.chart, one.arrival) == (record.chart, record.arrival) for one in damaged)
-        is_beside_loss = down == {"lost batches"} and is_intact and record.type == "Observation"
-        near = (one for one in damaged if one.site == OURS or record.site == THEIRS)
-        return is_beside_loss or not any(_is_same_person(state, one, record) for one in near)
+        if down == {"altered manifests"}:  # Such a vault cannot list the chart, but the other one can.
+            return not any(_is_same_person(state, one, record) for one in damaged if one.site == record.site)
+        is_untouched = not any(_is_same_person(state, one, record) for one in damaged if one.site == record.site)
+        if down <= _FILE_DAMAGE:
+            is_intact = record not in damaged
+        return is_untouched or (is_intact and not _may_be_part(state, record, damaged))
     if record.site == OURS and down <= {"other member", "their custodian"}:
         return True
     if down == {"other member"} and settings.has_replica:
@@ -126,6 +132,12 @@ def _is_spared(state: State, record: Record, caller: Caller) -> bool:
         return is_copied and (caller.purpose == "BTG" or not any(x.chart == record.chart for x in state.consents))
     is_found = record.site == OURS or caller.purpose == "BTG" or not settings.finds_by_identifier
     return not down or (is_found and any(SPARED_SITES.get(one) == record.site for one in down))
+
+
+def _may_be_part(state: State, record: Record, damaged: list[Record]) -> bool:
+    """Return whether a record is withheld in doubt, because it may belong to a damaged one that she has hidden."""
+    is_restricted = any(one.excludes for one in state.consents if one.chart == record.chart)
+    return is_restricted and "lost batches" not in state.outages and any(one.chart == record.chart for one in damaged)
 
 
 def _is_same_person(state: State, one: Record, other: Record) -> bool:
@@ -142,9 +154,23 @@ def _chart(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             yield _finding("a sound source is left out", exchange, record)
         elif exchange.status == 200 and not told:
             yield _finding("a source is left out in silence", exchange, record)
+    if "lost or damaged" in told and any("total" in one for one in exchange.replies[-1].documents):
+        yield _finding("a chart with a damaged record has a total", exchange)
+    if isinstance(exchange.query, queries.Summary) and exchange.status >= 500 and state.outages & _FILE_DAMAGE:
+        yield _finding("a damaged record closes the summary", exchange)
     if exchange.status == 200 and not told and not isinstance(exchange.query, queries.Summary):
         yield from (_finding(one, exchange) for one in _gaps(judge.views(exchange)[-1], exchange))
     yield from _concealed(judge, exchange)
+
+
+def _export(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """An export has the intact records of a damaged vault, and says that others are missing."""
+    due = (one for one, need in judge.matches(exchange).items() if need is DUE and one not in exchange.shown)
+    for record in (one for one in due if judge.verdict(exchange, one) is YES):
+        if _is_spared(exchange.state, record, exchange.ask.caller):
+            yield _finding("a sound source is left out", exchange, record)
+        elif exchange.status < 400 and not _warnings(exchange):
+            yield _finding("a source is left out in silence", exchange, record)
 
 
 def _gaps(oracle: Oracle, exchange: Exchange) -> Iterator[str]:

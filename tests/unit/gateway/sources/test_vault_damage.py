@@ -1,9 +1,11 @@
 """A lost or altered vault file is reported as that, never as the patient's refusal, and a repair counts at once."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.privacy.harness.play import play
-from tests.privacy.oracle.queries import Search
+from tests.privacy.oracle.queries import Everything, Export, Read, Search, Summary, Update
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
@@ -11,12 +13,15 @@ from tests.privacy.oracle.steps import Ask, Case, Fail, Relabel
 
 pytestmark = pytest.mark.slow
 _RESULT = Record("Observation", "rec001x", "ann", day="2024-06-01")
-_SEARCH = Ask(Caller("dr-weber"), Search("Observation", "ann"))
+_INTACT = Record("Observation", "rec002x", "ann", day="2024-05-01")
+_DOCTOR = Caller("dr-weber")
+_SEARCH = Ask(_DOCTOR, Search("Observation", "ann"))
+_FILE_DAMAGE = ["lost files", "altered files"]
 
 
-def _answers(damaged_version, *steps):
+def _answers(damaged_version, *steps, others=()):
     settings = Settings("vault", "basic-normal", fragile=((_RESULT.id, damaged_version),))
-    start = State(settings, (Chart("ann", OURS, "ann"),), (Record("Patient", "ann", "ann"), _RESULT))
+    start = State(settings, (Chart("ann", OURS, "ann"),), (Record("Patient", "ann", "ann"), _RESULT, *others))
     return play(Case(start, steps)).exchanges
 
 
@@ -31,3 +36,39 @@ def test_a_damaged_record_is_an_outage_that_ends_with_its_repair(damage):
 def test_a_lost_correction_is_an_outage_until_the_vault_has_been_compared_with_the_chain():
     (during,) = _answers(2, Relabel(_RESULT.name, "PSY"), Fail("unchecked restore"), _SEARCH)
     assert (during.status, during.shown) == (503, [])
+
+
+@pytest.mark.parametrize("damage", _FILE_DAMAGE)
+@pytest.mark.parametrize("purpose", [None, "BTG"])
+def test_the_intact_records_are_served_at_once_with_a_warning_and_no_total(damage, purpose):
+    queries = Search("Observation", "ann"), Everything("ann"), Summary("ann")
+    asks = (Ask(replace(_DOCTOR, purpose=purpose), one) for one in queries)
+    for answer in _answers(1, Fail(damage), *asks, others=[_INTACT]):
+        assert answer.status == 200
+        assert "lost or damaged" in answer.text
+        assert "total" not in answer.replies[0].documents[0]
+        assert _INTACT in answer.shown or isinstance(answer.query, Summary)
+        assert answer.end_s - answer.start_s < 3
+
+
+@pytest.mark.parametrize("damage", _FILE_DAMAGE)
+def test_an_export_has_the_intact_records_and_a_warning(damage):
+    export = Ask(_DOCTOR, Export("patient", ("ann",), types=("Observation",)))
+    (answer,) = _answers(1, Fail(damage), export, others=[_INTACT])
+    assert answer.shown == [_INTACT]
+    assert "lost or damaged" in answer.text
+
+
+@pytest.mark.parametrize("damage", _FILE_DAMAGE)
+def test_whatever_needs_the_damaged_record_itself_still_fails(damage):
+    update = Update(replace(_RESULT, version=2))
+    count = Search("Observation", "ann", shape=(("_summary", "count"),))
+    asks = (Ask(_DOCTOR, one) for one in (Read(_RESULT.name), count, update, replace(update, is_conditional=True)))
+    _, *answers = _answers(1, Fail(damage), _SEARCH, *asks, others=[_INTACT])
+    assert [one.status for one in answers] == [503] * 4
+
+
+def test_a_lost_correction_hides_only_the_version_that_it_has_replaced():
+    (during,) = _answers(2, Relabel(_RESULT.name, "PSY"), Fail("unchecked restore"), _SEARCH, others=[_INTACT])
+    assert during.shown == [_INTACT]
+    assert "lost or damaged" in during.text
