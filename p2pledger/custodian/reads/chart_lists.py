@@ -33,7 +33,7 @@ from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import Code, P2PLedgerError
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.essentials import essentials_id
@@ -125,10 +125,19 @@ class ChartLists:
     ) -> ChangedReply:
         """Return the same records, unless the reader's list still holds. Raises Unavailable or StoreError."""
         with self.progress.listing(reader, request.question.pid):
-            return await self._changed(reader, request, colleague)
+            judge = await self._judge(reader, request.question.pid, colleague)
+            try:
+                return await self._changed(judge, reader, request, colleague)
+            except Rejected as error:
+                if error.code is not Code.E_COMMIT_MISMATCH or not await self._is_closed(judge, request.question):
+                    raise
+                # To report an altered manifest would reveal that a closed chart exists.
+                empty = ChangedReply(AllowedReply(()), sha256(error.detail.encode())[:_HALF])
+                return await self._with_refusal(empty, judge, request.question)
 
-    async def _changed(self, reader: AccountKey, request: ListChanged, colleague: AccountKey | None) -> ChangedReply:
-        judge = await self._judge(reader, request.question.pid, colleague)
+    async def _changed(
+        self, judge: ReaderJudge, reader: AccountKey, request: ListChanged, colleague: AccountKey | None
+    ) -> ChangedReply:
         stamp = await self._stamp(judge)  # First, so that a later change is noticed next time.
         if stamp == request.stamp:
             return ChangedReply(None, stamp)
@@ -156,8 +165,13 @@ class ChartLists:
             return structs.replace(reply, is_restricted_here=await self._has_tied_records(judge, purpose))
         stamp = await self._empty_stamp(judge, request.question, terms)
         reply = structs.replace(reply, stamp=stamp.removesuffix(OPEN_MARK) + OPEN_MARK if is_open_but_empty else stamp)
-        refusal = unsigned_request(_terms(request.question), unknown_record(held.pid, held.pid), RequestVariant(None))
-        card = await self._refusing_card(judge, request.question)
+        return await self._with_refusal(reply, judge, request.question)
+
+    async def _with_refusal(self, reply: ChangedReply, judge: ReaderJudge, request: ListAllowed) -> ChangedReply:
+        """Add to an empty list what the reader needs in order to log the refusal."""
+        pid = judge.held.pid
+        refusal = unsigned_request(_terms(request), unknown_record(pid, pid), RequestVariant(None))
+        card = await self._refusing_card(judge, request)
         return structs.replace(reply, refusing_card=card, is_restricted_here=judge.is_restricted_here(refusal))
 
     async def by_ref(
@@ -282,6 +296,12 @@ class ChartLists:
             terms = DOUBT_MARK + terms[-len(DOUBT_MARK) :]
         is_marked = terms.startswith((LOSS_MARK, DOUBT_MARK))
         return terms + OPEN_MARK if is_marked and await self._is_open(judge, request) else terms
+
+    async def _is_closed(self, judge: ReaderJudge, request: ListAllowed) -> bool:
+        """Return whether the reader is known to be refused all ordinary records, and not merely because of a merge."""
+        if self._custodian is None or (judge.held.merged and judge.is_closed_by_merge(request.purpose)):
+            return False
+        return not await self._is_open(judge, request)
 
     async def _is_open(self, judge: ReaderJudge, request: ListAllowed) -> bool:
         """Return whether the reader could see some ordinary records, if there were any. A replica cannot tell."""

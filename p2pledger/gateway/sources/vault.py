@@ -858,7 +858,7 @@ class VaultReader:
         """Decrypt the intact records under these keys, and add to `warnings` if any other is left out."""
         opened = await self.sessions.open_intact(requester, patient, [*wanted.values()], query.now_ms)
         damaged = {one.custodian.organisation for one in wanted.values() if one.record.ref not in opened}
-        warnings += (f"{vault.name} {DAMAGED}." for vault in self.vaults if vault.custodian.organisation in damaged)
+        warnings += (_why_left_out(vault) for vault in self.vaults if vault.custodian.organisation in damaged)
         intact = {key: one for key, one in wanted.items() if one.record.ref in opened}
         return [finish(*pair) for pair in await self._as_served(query, requester, patient, intact, opened)]
 
@@ -910,6 +910,11 @@ class VaultReader:
             {"system": "urn:p2pledger:record", "value": version},
             query.now_ms,
         )
+
+
+def _why_left_out(vault: VaultCustodian) -> str:
+    """Return the warning for a record that is listed but not served. A replica may only lack the latest correction."""
+    return f"Records of {vault.name} {_FROM_A_COPY}." if vault.may_be_from_replica else f"{vault.name} {DAMAGED}."
 
 
 def _fault_for(missing: Mapping[str, str]) -> Fault:

@@ -11,7 +11,7 @@ from tests.privacy.generators.scenes.stage import A_SECOND, DOCTOR, Stage, setti
 from tests.privacy.oracle import steps
 from tests.privacy.oracle.consents import Merge, Selection
 from tests.privacy.oracle.queries import Everything, Export, NextPage, Open, Read, Search, Summary
-from tests.privacy.oracle.records import Link, Record
+from tests.privacy.oracle.records import OURS, Link, Record
 from tests.privacy.oracle.steps import Fail
 
 _KINDS = ("lost files", "altered files", "altered manifests", "unchecked restore", "lost batches")
@@ -23,7 +23,7 @@ def generate(random: Random, seed: int) -> Stage:
         return _replica(random, seed)
     is_theirs = seed % 4 == 2
     patients, settings = (
-        ("eva", "fay", "gus", "kim", "ida", "twin"),
+        ("eva", "fay", "gus", "kim", "ida", "twin", "lea"),
         settings_for(random, mode="vault", is_narrow=False),
     )
     if is_theirs:
@@ -43,17 +43,21 @@ def generate(random: Random, seed: int) -> Stage:
 
 
 def _fill(stage: Stage, charts: dict[str, str]) -> list[Record]:
-    """Eva loses a result, Fay a correction, Gus a report that he hides, and Ida her duplicate's result."""
-    eva, fay, gus, _, ida, twin = charts.values()
+    """Eva loses a result, Fay a correction, Gus a report that he hides, and Ida her duplicate's result.
+
+    Lea loses a result too, in a chart that she has closed to the doctor.
+    """
+    eva, fay, gus, _, ida, twin, lea = charts.values()
     ordinary = {chart: stage.add("Observation", chart) for chart in charts.values()}
     report = stage.add("DiagnosticReport", gus, None, Link("result", stage.add("Observation", gus).name))
-    fragile = [stage.add("Observation", chart, arrival=1, day="2020-02-02") for chart in (eva, twin)]
+    fragile = [stage.add("Observation", chart, arrival=1, day="2020-02-02") for chart in (eva, twin, lea)]
     fragile += [stage.add("AllergyIntolerance", eva, arrival=1), replace(ordinary[fay], version=2), report]
     stage.add("Observation", fay)
     settings = replace(stage.start.settings, fragile=tuple((one.id, one.version) for one in fragile))
     stage.start = stage.script.state = replace(stage.start, settings=settings)
     stage.do(steps.Relabel(ordinary[fay].name, "PSY"), steps.Join(Merge(next(stage.numbers), ida, twin)))
     stage.open_all(eva)
+    stage.grant(lea, "block", OURS, ())
     stage.grant(gus, excludes=Selection("record", report.name))
     return fragile
 
@@ -63,6 +67,7 @@ def _ask_about_damage(stage: Stage, damaged: Record, *, is_theirs: bool) -> None
     stage.ask(DOCTOR, Search("Observation", "eva", (("category", damaged.category),)), Summary("eva"))
     stage.ask(DOCTOR, Search("Observation", "gus", shape=_COUNT), Export("patient", ("eva",), types=("Observation",)))
     stage.ask(DOCTOR, NextPage(first_page("ida")))
+    stage.ask(DOCTOR, results("lea"))
     stage.ask(GLASS, results("eva"), Everything("eva"), Summary("eva"))
     if not is_theirs:
         stage.ask(replace(DOCTOR, purpose="TREAT"), Open("gus", "console"), Open("eva", "console"))
@@ -101,8 +106,7 @@ def _replica(random: Random, seed: int) -> Stage:
     stage.grant(there("late-block"), "block", DOCTOR.subject, ())
     late = stage.new("Observation", there("late-result"))
     stage.do(steps.Store((late,)))
-    if seed % 4:  # The replica fails for a record that is hidden now, which a world without it cannot match.
-        stage.do(steps.Relabel(stage.all("Observation", there("late-label"))[0].name, "PSY"))
+    stage.do(steps.Relabel(stage.all("Observation", there("late-label"))[0].name, "PSY"))
     stage.ask(DOCTOR, results("late-result"))
     stage.do(Fail("other member"), A_SECOND)
     stage.ask(DOCTOR, *map(results, patients), NextPage(first_page("eva")), Everything("class"), Read(late.name))

@@ -188,11 +188,16 @@ def _gaps(oracle: Oracle, exchange: Exchange) -> Iterator[str]:
 
 
 def _concealed(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
-    """No warning tells that she has closed her chart at the other hospital."""
+    """No warning tells that she has closed her chart at the other hospital, or one that is damaged."""
     state, oracle, caller = exchange.state, judge.views(exchange)[-1], exchange.ask.caller
     charts = _own_charts(state, exchange.query.patient)
-    is_simple = not any(one.other(x) for one in state.merges for x in charts.values()) and len(charts) == 2
+    is_unmerged = not any(one.other(x) for one in state.merges for x in charts.values())
+    is_simple = is_unmerged and len(charts) == 2
     is_simple &= not any(one.excludes or one.only for one in state.consents if one.chart in charts.values())
+    damaged = {one.chart for one in state.records if (one.id, one.version) in state.settings.fragile}
+    are_closed = all(oracle.is_closed(caller, one) for one in damaged.intersection(charts.values()))
+    if "lost or damaged" in exchange.text and is_unmerged and are_closed:
+        yield Finding("nothing forbidden", "damage tells of a closed chart", exchange)
     if is_simple and not state.outages and isinstance(exchange.query, queries.Search) and exchange.status == 200:
         is_closed_there = _are_open(oracle, caller, charts[OURS]) and oracle.is_closed(caller, charts[THEIRS])
         if (

@@ -3,13 +3,17 @@
 from dataclasses import replace
 
 import pytest
+import trio
 
+from p2pledger.primitives.errors import Rejected
+from p2pledger.records.vault_service import RecordService
 from tests.privacy.harness.play import play
+from tests.privacy.oracle.consents import Consent
 from tests.privacy.oracle.queries import Everything, Export, Read, Search, Summary, Update
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
 from tests.privacy.oracle.state import Settings, State
-from tests.privacy.oracle.steps import Ask, Case, Fail, Relabel
+from tests.privacy.oracle.steps import Ask, Case, Fail, Grant, Relabel, Restart, Wait
 
 pytestmark = pytest.mark.slow
 _RESULT = Record("Observation", "rec001x", "ann", day="2024-06-01")
@@ -70,5 +74,35 @@ def test_whatever_needs_the_damaged_record_itself_still_fails(damage):
 
 def test_a_lost_correction_hides_only_the_version_that_it_has_replaced():
     (during,) = _answers(2, Relabel(_RESULT.name, "PSY"), Fail("unchecked restore"), _SEARCH, others=[_INTACT])
+    assert during.shown == [_INTACT]
+    assert "lost or damaged" in during.text
+
+
+@pytest.mark.parametrize("damage", [*_FILE_DAMAGE, "altered manifests"])
+def test_damage_does_not_tell_a_closed_chart_from_a_strangers(damage):
+    block = Grant(Consent(1, "ann", "block", _DOCTOR.subject, (), forbids_glass=True))
+    stranger = Ask(_DOCTOR, Search("Observation", "nobody"))
+    closed, unknown = _answers(1, block, Fail(damage), Restart(), Wait(1), _SEARCH, stranger)
+    assert (closed.status, closed.replies[0].body) == (403, unknown.replies[0].body)
+
+
+@pytest.mark.parametrize("purpose", [None, "BTG"])
+def test_a_chart_that_cannot_be_listed_is_an_outage_for_a_reader_who_may_open_it(purpose):
+    search = replace(_SEARCH, caller=replace(_DOCTOR, purpose=purpose))
+    (during,) = _answers(1, Fail("altered manifests"), Restart(), Wait(1), search)
+    assert during.status == 503
+    assert "lost or damaged" in during.text
+
+
+@pytest.mark.parametrize("damage", _FILE_DAMAGE)
+def test_a_file_that_no_replica_has_is_damage_and_no_outage(damage, monkeypatch):
+    async def fetch_without_copies(service, refs):
+        try:
+            return await trio.to_thread.run_sync(service._vault.sealed_records, refs)
+        except Rejected:
+            return await service._from_copies(refs)
+
+    monkeypatch.setattr(RecordService, "_sealed", fetch_without_copies)  # The harness names no replica holders.
+    (during,) = _answers(1, Fail(damage), _SEARCH, others=[_INTACT])
     assert during.shown == [_INTACT]
     assert "lost or damaged" in during.text
