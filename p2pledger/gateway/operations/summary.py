@@ -31,7 +31,7 @@ from p2pledger.gateway.operations.summary_sections import (
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
-from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.source import RecordSource, damage_among
 from p2pledger.gateway.time_limits import time_left_s
 from p2pledger.gateway.upstream.client import is_outage, responses_within
 from p2pledger.gateway.upstream.notices import incomplete_warning, outage_warning
@@ -227,7 +227,7 @@ class SummaryRecords:
             except RequestError as failure:
                 return _Found((), [_FAILED] if is_outage(failure) else [])
             has_failed = outage_warning(kind) in included.warnings or incomplete_warning(kind) in included.warnings
-            return _Found((), [_FAILED] if has_failed else [])
+            return _Found((), [_FAILED] if has_failed else damage_among(included.warnings))
         return _Found((), [_FAILED])
 
     def _products(self, included: IncludedRecords, records: Sequence[GrantedRecord]) -> dict[str, GrantedRecord]:
