@@ -12,7 +12,7 @@ from p2pledger.gateway.labels.handles import has_readable_date, is_plain
 from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
 from p2pledger.gateway.labels.stays import is_stay, like_reduced, unmarked
 from p2pledger.gateway.people.member_directory import MemberDirectory
-from p2pledger.gateway.precheck.chart import Chart
+from p2pledger.gateway.precheck.chart import Chart, NamedByConsents
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT
 from p2pledger.health.consent.contracts import Consent
@@ -102,7 +102,8 @@ class PatientChart(Value, frozen=True):
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
         is_incomplete = lookup.warnings and bool(await self._allowed_by_own_labels(requester, lookup, unresolved))
         is_incomplete = is_incomplete or lookup.may_lack_permitted
-        is_in_doubt = self._hides_in_doubt(requester, index.at(at for at in range(len(items)) if at not in allowed))
+        denied = index.at(at for at in range(len(items)) if at not in allowed)
+        is_in_doubt = self._hides_in_doubt(requester, denied) or bool(self._allowed_by_roles(requester, denied, lookup))
         warnings = (*(lookup.warnings if is_incomplete or is_in_doubt else ()), *[IN_DOUBT] * is_in_doubt)
         ordinary = index.at(at for at, own in enumerate(labels) if at not in allowed and own == ("N",))
         warnings += (CLOSED_BY_MERGE,) * self._hides_by_merge(requester, ordinary)
@@ -158,6 +159,15 @@ class PatientChart(Value, frozen=True):
         cleared = hidden if self.is_plain else self.directory.handles.without_doubt(hidden)
         return cleared != hidden and bool(self.rules.predict(requester, cleared))
 
+    def _allowed_by_roles(self, requester: Requester, index: ChartIndex, lookup: LabelLookup) -> set[int]:
+        """Return the positions that a permission for an author would allow, if the refused roles were that author's."""
+        places = set[int]()
+        for author in NamedByConsents.of(self.rules.scopes).authors if lookup.refused_roles else ():
+            assumed = self.directory.handles.with_author(index, lookup.refused_roles, author)
+            changed = {at for at, one in enumerate(index.entries) if one != assumed.entries[at]}
+            places |= changed & self.rules.predict(requester, assumed)
+        return places
+
     def _hides_by_merge(self, requester: Requester, hidden: ChartIndex) -> bool:
         """Return whether to warn of a closed chart. The warning must not reveal what the patient has chosen to hide."""
         if not (hidden.entries and self.rules.is_closed_by_merge(requester)):
@@ -194,8 +204,9 @@ class PatientChart(Value, frozen=True):
         own = lookup.least
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
         index = await self._index(items, self.rules.scopes, labels, lookup)
+        by_roles = self._allowed_by_roles(requester, index, lookup)
         index = index if self.is_plain else self.directory.handles.without_doubt(index)
-        return {places[number] for number in self.rules.predict(requester, index)}
+        return {places[number] for number in self.rules.predict(requester, index) | by_roles}
 
 
 def deciding_consents(chart: Chart, requester: Requester) -> Sequence[Consent]:

@@ -134,8 +134,19 @@ class Fetcher:
         lookups += (partial(self._find_in_chart, kind, "identifier", some) for some in _batches(identifiers))
         lookups += (partial(self._find_in_chart, kind, "_id", some) for some in _batches(guesses - identifiers))
         await _run_concurrently(lookups)
-        if _is_refusal(self._lists.get(kind)):  # Nothing says that these are of a type that the gateway cannot list.
+        if guesses and _is_refusal(self._lists.get(kind)) and await self._may_skip_guesses(kind):
             self._named.update({(kind, one): [] for one in guesses if self._named[kind, one] is None})
+
+    async def _may_skip_guesses(self, kind: str) -> bool:
+        """Return whether a reference without a type is taken to name no record of a type that the server refuses.
+
+        Many servers always refuse some types, which would otherwise hide every record with such a reference. But one
+        that has visits lists them, and a visit passes its labels on to all of its care.
+        """
+        if kind != "Encounter":
+            return True
+        listed = await self.attempt(self._upstream.listed_types)
+        return not isinstance(listed, Fault) and bool(listed) and kind not in listed
 
     # The targets of references
 

@@ -94,7 +94,9 @@ class CompartmentHandles:
             assert lookup is not None, "these consents cannot be applied to a record by itself"
             around = await lookup.surroundings(items, hidden)
         if self._upstream is not None and named.authors:
-            await origins.fetch_roles(self._upstream, items)
+            refused = await origins.fetch_roles(self._upstream, items)
+            if lookup is not None:
+                lookup.refused_roles |= refused
         builder = _EntryBuilder(
             handles,
             set(),
@@ -137,6 +139,19 @@ class CompartmentHandles:
         """Return an index as it would be if every unclear visit and author had turned out not to be excluded."""
         known = self._handles(index.pid).get
         return index.without_doubt(known(("author", UNKNOWN), b""), known(("encounter", encounter_name(UNKNOWN)), b""))
+
+    def with_author(self, index: ChartIndex, roles: Collection[str], author: bytes) -> ChartIndex:
+        """Return an index as it would be if these roles had turned out to be this author's."""
+        known = self._handles(index.pid).get
+        unresolved = {known(("author", one)) for one in roles}
+
+        def resolved(entry: IndexEntry) -> IndexEntry:
+            if unresolved.isdisjoint(entry.authors):
+                return entry
+            others = (one for one in entry.authors if one not in unresolved and one != known(("author", UNKNOWN)))
+            return replace(entry, authors=tuple(sorted({author, *others})))
+
+        return replace(index, entries=tuple(map(resolved, index.entries)))
 
     async def of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
         """Return the index of an imaginary normal record, so that a request that finds nothing can be logged."""

@@ -212,6 +212,8 @@ class LabelLookup:
         """Whether a lookup has failed, so that asking again later might resolve more."""
         self.may_lack_permitted = False
         """Whether that was a lookup of visits, which a permission for a stay needs in order to cover its wards."""
+        self.refused_roles = set[str]()
+        """The PractitionerRoles among the authors that the server refuses, so that their persons are unknown."""
         self._labeller, self._policy, self._fetcher = labeller, labeller.policy, fetcher
         self.is_narrow = self._policy.is_narrow
         self._answer: list[_Record] = []

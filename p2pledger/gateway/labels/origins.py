@@ -26,29 +26,36 @@ class Origins:
 
     resolver: OriginResolver = field(default_factory=OriginResolver)
 
-    async def fetch_roles(self, upstream: Upstream, items: Sequence[ExtractedResource]) -> None:
-        """Fetch the PractitionerRoles that wrote these records.
+    async def fetch_roles(self, upstream: Upstream, items: Sequence[ExtractedResource]) -> set[str]:
+        """Fetch the PractitionerRoles that wrote these records, and return those that the server refuses as `Type/id`.
 
         If a role cannot be fetched, its person stays unknown.
         """
         authors = {name for item in items for name in self.resolver.authors(item.resource, AUTHORS_MAX)}
         roles = (name.partition("/")[2] for name in authors if name.startswith("PractitionerRole/"))
-        for role in await _fetch_by_id(upstream, "PractitionerRole", roles):
+        found, refused = await _fetch_by_id(upstream, "PractitionerRole", roles)
+        for role in found:
             self.resolver.add(role)
+        return refused
 
 
-async def _fetch_by_id(upstream: Upstream, kind: str, ids: Iterable[str]) -> list[Resource]:
-    """Search for these records, and read those that the search misses. Leave out any that are unavailable."""
+async def _fetch_by_id(upstream: Upstream, kind: str, ids: Iterable[str]) -> tuple[list[Resource], set[str]]:
+    """Search for these records, and read those that the search misses. Return them, and the names of refused ones."""
     wanted, found = sorted(one for one in ids if _ID.fullmatch(one)), dict[object, Resource]()
     for some in comma_lists(wanted):
         with _unless_missing():
             items = await upstream.search((kind,), [("_id", some)])
             found |= {one.resource.get("id"): one.resource for one in items if one.resource_type == kind}
-    for name in wanted:
-        if name not in found:
-            with _unless_missing():
-                found[name] = (await upstream.read(kind, name)).resource
-    return list(found.values())
+    refused = set[str]()
+    for name in (one for one in wanted if one not in found):
+        try:
+            found[name] = (await upstream.read(kind, name)).resource
+        except RequestError as failure:
+            if failure.fault in (FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
+                refused.add(f"{kind}/{name}")
+            elif failure.fault is not NOT_FOUND:
+                raise
+    return list(found.values()), refused
 
 
 @contextmanager

@@ -30,7 +30,7 @@ from p2pledger.gateway.search.references import filters_for, name_of, referring_
 from p2pledger.gateway.sources.lists import Wanted
 from p2pledger.gateway.sources.matches import UNDECIDED
 from p2pledger.gateway.sources.merged import MergedReader, upstream_source
-from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, UNIDENTIFIED_WITHHELD
+from p2pledger.gateway.sources.withheld import SHARED_WITHHELD, UNIDENTIFIED_WITHHELD, UNPLACED_WITHHELD
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.service.http.errors import Fault, RequestError
 
@@ -197,8 +197,8 @@ class JoinedSearch:
                 is_wanted = partial(join.may_match_unsearched, base=self.related.base)
                 found = await self._preview(kind, criteria.filters, maxsize, is_wanted)
                 # These warnings would tell what a withheld record contains, such as the name of another patient.
-                told = (one for one in self._warnings[count:] if one not in (SHARED_WITHHELD, UNIDENTIFIED_WITHHELD))
-                self._warnings[count:] = [*told]
+                revealing = (SHARED_WITHHELD, UNIDENTIFIED_WITHHELD, UNPLACED_WITHHELD)
+                self._warnings[count:] = [one for one in self._warnings[count:] if one not in revealing]
                 return found
         except RequestError as failure:
             if failure.fault.issue != "too-costly":

@@ -31,6 +31,7 @@ from p2pledger.gateway.operations.summary_sections import (
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.paging import PAGE_MAX, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of
+from p2pledger.gateway.sources.merged import upstream_source
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.time_limits import time_left_s
 from p2pledger.gateway.upstream.client import is_outage, responses_within
@@ -183,10 +184,16 @@ class SummaryRecords:
             try:
                 page = await self._search([resource_type], filters, Slice(0, count_max, enough=PAGE_MAX))
             except RequestError as failure:
-                return _Found((), [] if failure.fault.status == 404 else [_FAILED])  # 404: the server has no such type.
+                has_failed = failure.fault.status != 404 or await self._is_listed(resource_type)
+                return _Found((), [_FAILED] if has_failed else [])
             cut = [f"Only {count_max} records were considered."] if page.is_cut or page.total > count_max else []
             return _Found(page.records, [*page.warnings, *cut])
         return _Found((), [_FAILED])
+
+    async def _is_listed(self, resource_type: str) -> bool:
+        """Return whether our upstream server says that it has a type. Otherwise, status 404 means that it has none."""
+        source = upstream_source(self.records)
+        return source is not None and resource_type in await source.upstream.listed_types()
 
     async def _documents(self) -> _Found:
         """Search for the newest documents and, if there are more, for the newest summaries among them."""

@@ -20,8 +20,9 @@ from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import LabelLookup
 from p2pledger.gateway.people.cached_directory import CachingCustodianClient
 from p2pledger.gateway.people.charts import Charts
-from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
+from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, entry_of, is_fhir_id
 from p2pledger.gateway.people.expiring_cache import ExpiringCache
+from p2pledger.gateway.people.merge_links import merge_links
 from p2pledger.gateway.people.naming import GatewayNaming
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.people.staff_readers import Practitioner, StaffReaders
@@ -116,7 +117,31 @@ class MemberDirectory:
         if purpose != "BTG" or self.enrolment is None:
             return await self.pid(patient)
         known = await self.pid_at(self.custodian.organisation, self.people, patient)
-        return known or await self.enrolment.enrol_in_emergency(patient)
+        return known or await self._enrol_in_emergency(self.enrolment, patient)
+
+    async def _enrol_in_emergency(self, enrolment: UpstreamPatients, patient: str) -> bytes | None:
+        enrolment = replace(enrolment, seen=[])
+        try:
+            return await enrolment.enrol_in_emergency(patient)
+        except RequestError as failure:
+            if not is_outage(failure) or (pid := await self._enrol_without_search(enrolment, patient)) is None:
+                raise
+            return pid
+
+    async def _enrol_without_search(self, enrolment: UpstreamPatients, patient: str) -> bytes | None:
+        """Enrol an emergency's patient by her own Patient, after the search for her duplicates has failed.
+
+        Return None if there is no such Patient, or any sign of a duplicate, who may have forbidden emergency access.
+        """
+        with responses_within(time_left_s() / 4):
+            item = None if patient in self._suspected else await enrolment.read(patient)
+            if item is None:
+                return None
+            entry = entry_of(item, enrolment.upstream.base)
+            if merge_links(item) or await enrolment.suspects_new_link([patient], entry.identifiers):
+                self._suspected.add(patient)
+                return None
+        return await self.custodian.enrol_in_emergency(enrolment.system, entry, enrolment.wait_s)
 
     async def merged(self, patient: str, replies: Replies | None = None) -> tuple[str, ...]:
         """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
@@ -137,14 +162,14 @@ class MemberDirectory:
         if patient in recorded:
             return recorded[patient], [LINKS_UNKNOWN]
         pid = await self.pid_at(self.custodian.organisation, self.people, patient)
-        if pid is None or patient in self._suspected:
+        if patient in self._suspected:
             return await self.merged(patient), []
         enrolment = replace(self.enrolment, seen=[])
         try:
             with responses_within(time_left_s() / 2):
                 enrolled = await enrolment.enrol_for_read(patient)
         except RequestError as failure:
-            if not is_outage(failure):
+            if not is_outage(failure) or (pid := pid or await self._enrol_without_search(enrolment, patient)) is None:
                 raise
             merged = await self._recorded_merges(pid)
             names = [x for one in (pid, *merged) for x in await self.custodian.identifiers(PID_SYSTEM, one.hex())]
@@ -237,7 +262,7 @@ class MemberDirectory:
         if pid is None and self.enrolment is not None and is_fhir_id(patient):
             if purpose != "BTG":
                 await self.enrolment.enrol_at_first_sight(patient)
-            elif found := await self.enrolment.enrol_in_emergency(patient):
+            elif found := await self._enrol_in_emergency(self.enrolment, patient):
                 return await self._charts.find(DescribePatient(found))
             return await self._charts.find(DescribePatientOf(self.people, table_value(patient)))
         return pid, chart

@@ -24,6 +24,7 @@ from p2pledger.gateway.sources.matches import UNDECIDED, Match, Matcher, Preview
 from p2pledger.gateway.sources.withheld import (
     SHARED_WITHHELD,
     UNIDENTIFIED_WITHHELD,
+    UNPLACED_WITHHELD,
     may_mention,
     mentionable_unidentified,
 )
@@ -141,10 +142,11 @@ class OverlayLists:
         listing = await self.matcher.across_charts(query, requester, placed.in_charts)
         directory = await self.directory.split_unowned(_within_limits(query, placed.in_directory))
         mentioned = [one for one in listing.withheld if may_mention(one.item, one.patients, parameters, base)]
-        unidentified = mentionable_unidentified(_within_limits(query, placed.unidentified), parameters, base)
         warnings = [*listing.warnings, *directory.warnings, *self.directory.unknown_labels(directory.labelled)]
         warnings += [SHARED_WITHHELD] * bool(mentioned)
-        warnings += [UNIDENTIFIED_WITHHELD] * (False in await self.directory.labeller.are_marked(unidentified))
+        for text, withheld in ((UNIDENTIFIED_WITHHELD, placed.unidentified), (UNPLACED_WITHHELD, placed.unplaced)):
+            mentionable = mentionable_unidentified(_within_limits(query, withheld), parameters, base)
+            warnings += [text] * (False in await self.directory.labeller.are_marked(mentionable))
         by_key: dict[str, Match | GrantedRecord] = {one.key: one for one in listing.matches}
         if query.is_for_members:
             by_key.update((one.key, _visible_members(one, base)) for one in mentioned if _is_worklist(one.item))

@@ -21,7 +21,7 @@ from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.number_holders import holders_in_table, holders_with
 from p2pledger.gateway.disclosure.prediction import Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SERVICE, NOT_FOUND, WRONG_PATIENT
+from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SERVICE, NO_UPSTREAM, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.files.binary import BinaryFile
 from p2pledger.gateway.labels.lookup import LOOKUP_FAILED
 from p2pledger.gateway.precheck.chart import Chart
@@ -49,7 +49,7 @@ from p2pledger.gateway.upstream.charts import (
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult, is_outage, responses_within
 from p2pledger.gateway.upstream.downloads import FileDownload
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
-from p2pledger.gateway.upstream.notices import ONLY_LATEST
+from p2pledger.gateway.upstream.notices import ONLY_LATEST, failures_among
 from p2pledger.health.fhir.directory_types import DIRECTORY, EQUIPMENT
 from p2pledger.health.fhir.inheritance import RecordLinks
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -264,21 +264,30 @@ class OverlayReader:
         """Ask the identifier table and the upstream server who has a number. In an emergency, the table suffices."""
         people = self.authoriser.directory
         if not query.is_emergency_read:
-            return await holders_with(query, people, identifier, await self._listing(identifier))
+            return await holders_with(query, people, identifier, await self._listing(query, identifier))
         try:
             with responses_within(time_left_s() / 3):
-                return await holders_with(query, people, identifier, await self._listing(identifier))
+                return await holders_with(query, people, identifier, await self._listing(query, identifier))
         except RequestError as failure:
             if is_outage(failure) and {*(found := await holders_in_table(query, people, identifier))} - {NOBODY}:
                 return found
             raise
 
-    async def _listing(self, identifier: str) -> set[str]:
-        """Return the ids of the server's Patients that list an identifier, if it supports that search."""
+    async def _listing(self, query: RecordQuery, identifier: str) -> set[str]:
+        """Return the ids of the server's Patients that list an identifier, if it supports that search.
+
+        A search that has partly failed may lack the number's holder or a second one. Only an emergency goes on, and
+        adds the holders in the identifier table.
+        """
         if not supports_search(await self.upstream.capabilities(), "Patient", "identifier"):
             return set()
-        found = (await self.upstream.find(("Patient",), [("identifier", identifier)])).items
-        return {str(one.resource.get("id")) for one in found if _has_identifier(one, identifier)}
+        found = await self.upstream.find(("Patient",), [("identifier", identifier)])
+        listed = {str(one.resource.get("id")) for one in found.items if _has_identifier(one, identifier)}
+        if not failures_among(found.warnings):
+            return listed
+        if not (listed and query.is_emergency_read):
+            raise RequestError(NO_UPSTREAM)
+        return listed | {*await holders_in_table(query, self.authoriser.directory, identifier)} - {NOBODY}
 
     async def search(
         self,

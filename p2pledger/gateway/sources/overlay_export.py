@@ -191,14 +191,8 @@ class OverlayExport:
 
     async def _types(self, task: ExportTask, source: str) -> list[str]:
         """Return the task's chart or directory types, without those that the upstream server does not have."""
-        listed = await self._listed_types()  # Without a CapabilityStatement, try every type.
+        listed = await self._upstream.listed_types()  # Without a CapabilityStatement, try every type.
         return [name for name in task.types if OVERLAY.types[name].source == source and (name in listed or not listed)]
-
-    async def _listed_types(self) -> list[str]:
-        """Return the types in the upstream server's CapabilityStatement, or none if that cannot be fetched."""
-        with suppress(RequestError):
-            return [*values_at(await self._upstream.capabilities(), ["rest", "resource", "type"])]
-        return []
 
     async def _fetch(
         self, task: ExportTask, resource_type: str, patient_filters: Sequence[tuple[str, str]], batch: "_Batch"
@@ -210,7 +204,8 @@ class OverlayExport:
             try:
                 filters = [*patient_filters, *changed, *parameters]
                 is_found = await self._each_page(task, resource_type, filters, batch.add)
-                if not is_found and resource_type in await self._listed_types():  # Otherwise it has no such type.
+                # For a type that is not listed, 404 means that the server does not have it.
+                if not is_found and resource_type in await self._upstream.listed_types():
                     batch.warnings.append(outage_warning(resource_type))
             except RequestError as failure:
                 if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):

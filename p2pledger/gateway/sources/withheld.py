@@ -15,6 +15,9 @@ from p2pledger.health.fhir.spans import ExtractedResource
 
 SHARED_WITHHELD = "Some results are withheld, because they are also about a patient for whom you may not see them."
 UNIDENTIFIED_WITHHELD = "Some results are withheld, because they may be about a patient whom they do not identify."
+UNPLACED_WITHHELD = (
+    "Some results are withheld, because the upstream server refuses the records that name their patients."
+)
 
 
 def mentionable_unidentified(

@@ -57,6 +57,8 @@ class Placement:
     in_directory: list[ExtractedResource] = field(default_factory=list)
     unidentified: list[ExtractedResource] = field(default_factory=list)
     """The records that may be about a patient whom they do not identify. They are never shown."""
+    unplaced: list[ExtractedResource] = field(default_factory=list)
+    """The records whose patients could be told only from a record that the server refuses. They are not shown."""
 
 
 async def search_chart(
@@ -117,7 +119,7 @@ async def place(upstream: Upstream, items: Sequence[ExtractedResource]) -> Place
 
     A record that depends on a missing one is left out, so that it looks like one that depends on a hidden record.
     """
-    known, found = await _fetch_anchors(upstream, items), Placement()
+    (known, refused), found = await _fetch_anchors(upstream, items), Placement()
     for item in items:
         if len(owners := upstream.owners(item)) == 1 and UNKNOWN not in owners and not anchors(upstream, item):
             found.in_charts.append(ChartRecord(item, next(iter(owners))))  # Nearly every record names its patient.
@@ -127,6 +129,8 @@ async def place(upstream: Upstream, items: Sequence[ExtractedResource]) -> Place
             patients = patients.union(*(patients_of(upstream, one) for one in others))
         if None in anchors(upstream, item) or patients_of(upstream, item) == {UNKNOWN}:
             found.unidentified.append(item)
+        elif not refused.isdisjoint(anchors(upstream, item)):
+            found.unplaced.append(item)
         elif others is not None and not patients:
             (found.in_directory if needs_no_patient(upstream, item) else found.unidentified).append(item)
         elif others is not None:
@@ -136,14 +140,20 @@ async def place(upstream: Upstream, items: Sequence[ExtractedResource]) -> Place
     return found
 
 
-async def _fetch_anchors(upstream: Upstream, items: Sequence[ExtractedResource]) -> dict[Name, ExtractedResource]:
+async def _fetch_anchors(
+    upstream: Upstream, items: Sequence[ExtractedResource]
+) -> tuple[dict[Name, ExtractedResource], set[Name]]:
+    """Return the anchors that were found, and the names of those that the server refuses or that depend on such."""
     wanted = {name for item in items for name in anchors(upstream, item) if name}
-    known = {_name(item): item for item in items} if wanted else {}
+    known, refused = {_name(item): item for item in items} if wanted else {}, set[Name]()
     for _ in range(_DEPTH_MAX if wanted else 0):
-        new = await fetch_by_id(upstream, wanted - known.keys())
+        new = await fetch_by_id(upstream, wanted - known.keys(), refused)
         known |= new
         wanted = {name for item in new.values() for name in anchors(upstream, item) if name}
-    return known
+    refused -= known.keys()
+    for _ in range(_DEPTH_MAX if refused else 0):
+        refused |= {name for name, item in known.items() if not refused.isdisjoint(anchors(upstream, item))}
+    return known, refused
 
 
 def in_search_order(
@@ -162,8 +172,10 @@ def _name(item: ExtractedResource) -> Name:
     return item.resource_type, str(item.resource.get("id"))
 
 
-async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name, ExtractedResource]:
-    """Return those of these records that the server has and lets the gateway read."""
+async def fetch_by_id(
+    upstream: Upstream, names: Collection[Name], refused: set[Name] | None = None
+) -> dict[Name, ExtractedResource]:
+    """Return those of these records that the server has and lets the gateway read. Add any it refuses to `refused`."""
     ids, found = defaultdict[str, list[str]](list), dict[Name, ExtractedResource]()
     for resource_type, identifier in sorted(names):
         ids[resource_type].append(identifier)
@@ -175,8 +187,10 @@ async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name,
             except RequestError as failure:
                 if upstream.try_to_skip(resource_type, failure):
                     break
-                if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
+                if failure.fault not in (FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
                     raise
+                if refused is not None:
+                    refused.update((resource_type, one) for one in some.split(","))
     return found
 
 
@@ -185,7 +199,7 @@ async def _with_ids(upstream: Upstream, resource_type: str, ids: str) -> list[Ex
     try:
         return await upstream.search((resource_type,), [("_id", ids)])
     except RequestError as failure:
-        if failure.fault is not SEARCH_REFUSED:
+        if failure.fault not in (SEARCH_REFUSED, NOT_FOUND):
             raise
     return (await upstream.read_each(resource_type, ids.split(","))).items
 

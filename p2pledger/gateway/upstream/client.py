@@ -260,6 +260,12 @@ class Upstream:
             raise RequestError(NO_UPSTREAM)
         return stated.known
 
+    async def listed_types(self) -> list[str]:
+        """Return the types in the CapabilityStatement, or none if that cannot be fetched."""
+        with suppress(RequestError):
+            return [*values_at(await self.capabilities(), ["rest", "resource", "type"])]
+        return []
+
     async def read(self, *path: str) -> ExtractedResource:
         """Return a resource, or one version of it. Raises NOT_FOUND if it does not exist or was deleted."""
         return await self.operation(path, ())
@@ -564,10 +570,9 @@ class Upstream:
         if len(resource_types) == 1:
             return await find(resource_types[0])
         found, failures = dict[str, UpstreamResult](), list[RequestError]()
-        limit, listed = trio.Semaphore(_SEARCHES_AT_ONCE), list[Any]()
-        with suppress(RequestError):  # Without a CapabilityStatement, try every type.
-            listed = [*values_at(await self.capabilities(), ["rest", "resource", "type"])]
-            resource_types = [name for name in resource_types if name in listed or not listed]
+        limit, listed = trio.Semaphore(_SEARCHES_AT_ONCE), await self.listed_types()
+        # Without a CapabilityStatement, try every type.
+        resource_types = [name for name in resource_types if name in listed or not listed]
 
         skipped, answered = list[RequestError](), set[str]()
 

@@ -160,6 +160,8 @@ def _related_records(stage: Stage) -> None:
     for kind, queries in asked.items():
         stage.do(steps.Fail(kind, ("on the first page",)))
         stage.ask(DOCTOR, *queries)
+    stage.do(steps.Fail("Procedure", ("with 404",)))
+    stage.ask(DOCTOR, Summary(_PLAIN))
     for flaw in ("with 403", "with 429"):
         stage.do(steps.Fail("Procedure", (flaw,)))
         stage.ask(DOCTOR, Summary(_PLAIN), asked["Procedure"][0], Around(visit.name, "$everything"))
@@ -211,9 +213,7 @@ def _lookups(stage: Stage) -> None:
     for kind, queries in asked.items():
         for flaw in flaws if stage.start.settings.leases == "asking" else stage.random.sample(flaws, 4):
             stage.do(steps.Fail(kind, (flaw,)), *[A_SECOND] * (stage.start.settings.leases == "trusting"))
-            # A permission reaches no record whose author the gateway may not look up.
-            some = queries[:1] if flaw == "with 403" else queries
-            stage.ask(DOCTOR, *some, *some * (stage.start.settings.leases == "trusting"))
+            stage.ask(DOCTOR, *queries, *queries * (stage.start.settings.leases == "trusting"))
     stage.do(steps.Fail("DiagnosticReport", ("in the twin's chart",)), A_SECOND)
     stage.ask(DOCTOR, Search("Observation", _MERGED), Read(stage.all("Observation", _MERGED)[0].name))
     stage.do(steps.Fail("PractitionerRole"))

@@ -174,15 +174,12 @@ def _references(stage: Stage, visit: Record) -> None:
 
 
 def _failures(stage: Stage, by_id: list[Record]) -> None:
-    """Where the server refuses to list visits, the manual says that a reference without a type is not followed."""
     of_closed = [
         Read(one.name) for one in by_id if one.type in ("Task", "List") and _CLOSED in (one.chart, *one.members)
     ]
-    for manner in ((), ("on the first page",), ("with 400",)):
+    for manner in ((), ("on the first page",), ("with 400",), ("with 403",)):
         stage.do(steps.Fail("Encounter", manner), A_SECOND)
         stage.ask(DOCTOR, *(Search(kind, None) for kind in ("Task", "List", "Location")), *of_closed)
-        stage.ask(DOCTOR, *[Search("Immunization", _OPEN)] * ("with 400" not in manner))
-    stage.do(steps.Fail("Encounter", ("with 403",)), A_SECOND)
-    stage.ask(DOCTOR, Search("Location", None), *of_closed)
+        stage.ask(DOCTOR, Search("Immunization", _OPEN))
     stage.do(steps.Fail("Patient", ("with 403",)), A_SECOND)
     stage.ask(DOCTOR, Search("Observation", None))

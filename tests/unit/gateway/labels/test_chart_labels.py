@@ -223,6 +223,15 @@ async def test_a_reference_without_a_type_is_looked_up_even_where_the_server_lac
     assert await server.labels("Claim/bill") == {"bill": DOUBTFUL}
 
 
+@pytest.mark.parametrize("status", [400, 403])
+async def test_a_visit_without_a_type_is_in_doubt_if_the_server_has_visits_and_refuses_them(status: int) -> None:
+    server = ChartServer(a("Immunization", "shot", encounter={"identifier": IDENTIFIER}))
+    server.failure = lambda url: status if url.path.endswith("/Encounter") else None
+    assert await server.labels("Immunization/shot") == {"shot": NORMAL}
+    server.put(a("Encounter", "visit", meta=marked(), identifier=[IDENTIFIER]))
+    assert await server.labels("Immunization/shot") == {"shot": DOUBTFUL}
+
+
 async def test_ordinary_care_does_not_depend_on_the_diagnoses_of_its_visit() -> None:
     server = ChartServer(*examples.BY_DIAGNOSIS[1], *examples.ORDINARY, *examples.REVEALING)
     server.failure = lambda url: 500 if "/Condition" in url.path else None
