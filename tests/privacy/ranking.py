@@ -12,7 +12,7 @@ import sys
 import time
 import zlib
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import patch
@@ -23,6 +23,8 @@ _SCENE_SEEDS, _OTHER_SEEDS = 4, 32
 _RANKED_S = 1200
 _REPEAT_WORTH = 0.4
 """What an outcome is worth in each further case. A defect may show only with some of the data that reach it."""
+_SCENE_WORTH = 300
+"""What a scene is worth beside its outcomes. It combines them on purpose, in ways that no probe tells apart."""
 
 
 @dataclass(frozen=True)
@@ -32,13 +34,17 @@ class Reach:
     """Checksums of outcomes: all under "", and those of each kind of request ("q:...") and of each outage ("o:...")."""
 
 
-def ranked(cases: Mapping[str, Reach]) -> Iterator[str]:
+def ranked(cases: Mapping[str, Reach], scenes: Collection[str] = ()) -> Iterator[str]:
     """Yield the names of cases, always the one next that adds most to those before it, per CPU second."""
     features = {name: [(at, x) for at, some in one.outcomes.items() for x in some] for name, one in cases.items()}
     known = set().union(*features.values())
     # An outcome's kinds of request are worth 1 together, and so are its outages. Code that always runs counts no more.
     shares = Counter((at[:1], outcome) for at, outcome in known)
     worth = {(at, outcome): 1 / shares[at[:1], outcome] for at, outcome in known}
+    for name in cases:
+        if (mode := name.split()[0]) in scenes:
+            features[name].append((mode, 0))
+            worth[mode, 0] = _SCENE_WORTH
 
     def entry(name: str) -> tuple[float, str]:
         return -sum(map(worth.__getitem__, features[name])) / cases[name].cpu_s, name
@@ -99,7 +105,7 @@ def main(folder: Path) -> None:
         raise SystemExit(f"Unfinished: {', '.join(unfinished)}. If no other process has them, delete their files.")
     cases = {name: Reach(**json.loads((folder / name).read_text())) for name in runs}
     lines, spent_s = [], 0.0
-    for name in ranked(cases):
+    for name in ranked(cases, SCENES):
         lines.append(f"{name}\n")
         if (spent_s := spent_s + cases[name].cpu_s) > _RANKED_S:
             break

@@ -32,6 +32,7 @@ def test_a_case_that_reaches_something_new_comes_before_a_repeat_and_a_dearer_on
         "dear": Reach(9, {"": [7, 8, 9]}),
     }
     assert [*ranked(cases)] == ["wide", "new", "repeat", "dear"]
+    assert next(ranked(cases, scenes=["dear"])) == "dear"
 
 
 def test_the_first_cases_belong_to_the_long_run():
