@@ -235,12 +235,19 @@ class UpstreamPatients:
 
     async def enrol_in_emergency(self, patient: str) -> bytes | None:
         """Return the pid under which to break the glass. It is provisional while enrolment is held after a restore."""
-        if (found := await self._find_at_first_sight(patient)) is not None and found.pid is not None:
-            return found.pid
-        if found is not None:  # This request carries no name, so her numbers alone could make her somebody else.
-            return await self.custodian.enrol_in_emergency(self.system, PatientEntry(patient), self.wait_s)
+        if (found := await self._find_at_first_sight(patient)) is not None:
+            return found.pid or await self._provisional_pid(patient)
         entry = next(iter(await self._entries([patient])), None)
         return None if entry is None else await self.custodian.enrol_in_emergency(self.system, entry, self.wait_s)
+
+    async def enrol_alone_in_emergency(self, entry: DetailedEntry) -> bytes | None:
+        """Like `enrol_in_emergency`, but for a Patient that has been read already, and without looking for links."""
+        found = (await self._store([entry])).patient
+        return None if found is None else found.pid or await self._provisional_pid(entry.id)
+
+    async def _provisional_pid(self, patient: str) -> bytes | None:
+        # This request carries no name, so her numbers alone could make her somebody else.
+        return await self.custodian.enrol_in_emergency(self.system, PatientEntry(patient), self.wait_s)
 
     async def _store(self, entries: Sequence[PatientEntry]) -> ReadEnrolment:
         found = await self.custodian.enrol_patients(self.system, entries, self.wait_s)

@@ -141,7 +141,7 @@ class MemberDirectory:
             if merge_links(item) or await enrolment.suspects_new_link([patient], entry.identifiers):
                 self._suspected.add(patient)
                 return None
-        return await self.custodian.enrol_in_emergency(enrolment.system, entry, enrolment.wait_s)
+        return await enrolment.enrol_alone_in_emergency(entry)
 
     async def merged(self, patient: str, replies: Replies | None = None) -> tuple[str, ...]:
         """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""

@@ -9,6 +9,7 @@ from p2pledger.wallet.consents import Scope
 from tests.unit.gateway.disclosure.test_upstream_consents import hospital, to
 from tests.unit.gateway.enrolling import MRN, hospital_in, link, person
 from tests.unit.gateway.people.test_enrolment import object_with_wallet
+from tests.unit.gateway.people.test_number_holders import JONES, publish, record
 from tests.unit.gateway.place import HospitalServer, ids, observation
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.upstream.test_failing_types import ANN, SUMMARY, incomplete, serve
@@ -102,3 +103,19 @@ async def test_an_emergency_opens_although_the_search_for_duplicates_has_partly_
         for path in ("Observation?patient=linked", "Observation/pulse-linked"):
             assert (await clinic.in_emergency(path)).status_code == 502
         assert (await clinic.pulses("new")).status_code == 502
+
+
+async def test_an_emergency_without_that_search_gives_nobody_the_identity_of_a_mistyped_number(
+    tmp_path, monkeypatch, answers
+):
+    async with hospital_in(tmp_path, monkeypatch) as clinic:
+        serve(clinic, {"type": "Patient", "searchParam": [{"name": "link"}]}, {"type": "Observation"})
+        smith, other_smith = [await clinic.registry.admit(record(number)) for number in ("7", "8")]
+        publish(clinic, "jones", "7", JONES)
+        publish(clinic, "smith", "8")
+        answers["Patient"] = incomplete()
+        assert "pulse-smith" in ids(await clinic.in_emergency("Observation?patient=smith"))
+        assert clinic.pid("smith") == other_smith
+        answer = await clinic.in_emergency("Observation?patient=jones")
+        assert clinic.pid("jones") != smith
+        assert answer.status_code == 502, "another patient's number is a sign of a duplicate"
