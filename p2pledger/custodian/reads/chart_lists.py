@@ -298,26 +298,24 @@ class ChartLists:
         return terms + OPEN_MARK if is_marked and await self._is_open(judge, request) else terms
 
     async def _is_closed(self, judge: ReaderJudge, request: ListAllowed) -> bool:
-        """Return whether the reader is known to be refused all ordinary records, and not merely because of a merge."""
+        """Return whether the reader is known to be refused all records, and not merely because of a merge."""
         if self._custodian is None or (judge.held.merged and judge.is_closed_by_merge(request.purpose)):
             return False
-        return not await self._is_open(judge, request)
+        query = self._coverage(self._custodian, judge, request)
+        return not (await self._is_open(judge, request) or await query.permits_a_part(judge))
 
     async def _is_open(self, judge: ReaderJudge, request: ListAllowed) -> bool:
         """Return whether the reader could see some ordinary records, if there were any. A replica cannot tell."""
         if self._custodian is None:
             return False
-        who = judge.who
-        query = CoverageQuery(
-            judge.ledger,
-            self._custodian,
-            self._cards,
-            who.account,
-            request.organisation,
-            request.purpose,
-            who.colleague,
-        )
+        query = self._coverage(self._custodian, judge, request)
         return bool({*(await query.of(request.pid)).values()} - {"none"})
+
+    def _coverage(self, custodian: Custodian, judge: ReaderJudge, request: ListAllowed) -> CoverageQuery:
+        who = judge.who
+        return CoverageQuery(
+            judge.ledger, custodian, self._cards, who.account, request.organisation, request.purpose, who.colleague
+        )
 
     async def _may_lack_all(self, pid: bytes) -> bool:
         return self._lost is not None and await trio.to_thread.run_sync(self._lost.may_lack_all, pid)

@@ -67,6 +67,10 @@ class CoverageQuery:
             name: "none" if name not in ordinary else "full" if name in sensitive else "limited" for name in CLASSES
         }
 
+    async def permits_a_part(self, judge: ReaderJudge) -> bool:
+        """Return whether the reader could see any record, even if only one of a certain period, author or visit."""
+        return any(code == Code.OK for _, code in await self._codes_within_permissions(judge))
+
     async def cosigners(self, pid: bytes, candidates: Sequence[AccountKey]) -> CosignersReply:
         """Return what policies close to the reader alone, and which candidates' signatures would open some of it."""
         judge = await ReaderJudge.of(self.ledger, self.cards, pid, self.reader)
@@ -84,9 +88,15 @@ class CoverageQuery:
 
     async def _refused_by_policies(self, judge: ReaderJudge) -> list[AccessRequest]:
         """Return requests for imaginary records that the consents allow, but that no basis gets past the policies."""
-        held, pid, now_ms = judge.held, judge.held.pid, self.ledger.time.now_ms()
-        if not held.has_policies or self.purpose == "BTG":
+        if not judge.held.has_policies or self.purpose == "BTG":
             return []
+        codes = await self._codes_within_permissions(judge)
+        allowed = {_records_of(probe) for probe, code in codes if code == Code.OK}
+        return [probe for probe, code in codes if code == Code.E_POLICY and _records_of(probe) not in allowed]
+
+    async def _codes_within_permissions(self, judge: ReaderJudge) -> list[tuple[AccessRequest, int]]:
+        """Decide requests for imaginary records: those of this month, and those that each permission is limited to."""
+        held, pid, now_ms = judge.held, judge.held.pid, self.ledger.time.now_ms()
         unknown, cards = (token_bytes(16),), judge.own_cards
         probes = [_declared(one, now_ms, unknown) for one in self._probes(pid, None)]
         for terms in (one.terms for one in held.consents if one.is_in_force(now_ms) and not only_denies(one)):
@@ -96,9 +106,7 @@ class CoverageQuery:
                 labels = unknown if terms.labels is None else terms.labels
                 probes += {*ordinary, *(replace(one, labels=labels) for one in ordinary)}
         decided = zip(probes, await judge.decide(probes), strict=True)
-        codes = [(probe, one.code) for probe, one in decided if not judge.is_restricted_here(probe)]
-        allowed = {_records_of(probe) for probe, code in codes if code == Code.OK}
-        return [probe for probe, code in codes if code == Code.E_POLICY and _records_of(probe) not in allowed]
+        return [(probe, one.code) for probe, one in decided if not judge.is_restricted_here(probe)]
 
     def _probes(self, pid: bytes, card: ConsentCard | None) -> list[AccessRequest]:
         """Return a request for the ordinary records of each class, whatever their dates and authors."""

@@ -1,6 +1,7 @@
 """A lost or altered vault file is reported as that, never as the patient's refusal, and a repair counts at once."""
 
 from dataclasses import replace
+from datetime import UTC, datetime
 
 import pytest
 import trio
@@ -8,7 +9,7 @@ import trio
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.vault_service import RecordService
 from tests.privacy.harness.play import play
-from tests.privacy.oracle.consents import Consent
+from tests.privacy.oracle.consents import Consent, Selection
 from tests.privacy.oracle.queries import Everything, Export, Read, Search, Summary, Update
 from tests.privacy.oracle.readers import Caller
 from tests.privacy.oracle.records import OURS, Chart, Record
@@ -23,8 +24,8 @@ _SEARCH = Ask(_DOCTOR, Search("Observation", "ann"))
 _FILE_DAMAGE = ["lost files", "altered files"]
 
 
-def _answers(damaged_version, *steps, others=()):
-    settings = Settings("vault", "basic-normal", fragile=((_RESULT.id, damaged_version),))
+def _answers(damaged_version, *steps, others=(), policy="basic-normal"):
+    settings = Settings("vault", policy, fragile=((_RESULT.id, damaged_version),))
     start = State(settings, (Chart("ann", OURS, "ann"),), (Record("Patient", "ann", "ann"), _RESULT, *others))
     return play(Case(start, steps)).exchanges
 
@@ -92,6 +93,15 @@ def test_a_chart_that_cannot_be_listed_is_an_outage_for_a_reader_who_may_open_it
     (during,) = _answers(1, Fail("altered manifests"), Restart(), Wait(1), search)
     assert during.status == 503
     assert "lost or damaged" in during.text
+
+
+@pytest.mark.parametrize("only", [Selection("year", str(datetime.now(UTC).year)), Selection("record", _RESULT.name)])
+def test_a_permission_for_a_part_makes_an_unlisted_chart_neither_empty_nor_closed(only):
+    permission, block = Consent(1, "ann", only=only), Consent(2, "ann", "block", _DOCTOR.subject, ())
+    damage = Fail("altered manifests"), Restart(), Wait(1), _SEARCH
+    (permitted,) = _answers(1, Grant(permission), *damage, policy="deny")
+    (blocked,) = _answers(1, Grant(permission), Grant(block), *damage, policy="deny")
+    assert (permitted.status, blocked.status) == (503, 403)
 
 
 @pytest.mark.parametrize("damage", _FILE_DAMAGE)
