@@ -167,7 +167,8 @@ class _Job:
                 nursery.start_soon(self._write_charts, task, cohort, waiting)
         failures = [(one, self._failures[one]) for one in self._patients if one in self._failures]
         if not self.charts_written:
-            raise RequestError(failures[0][1] if failures else _NOBODY)
+            # One patient's refusal must not hide that another's chart is worth asking for again.
+            raise RequestError(max((fault for _, fault in failures), key=_is_temporary, default=_NOBODY))
         await self.output.add(NO_PATIENT, [ExportLine(OUTCOMES, _outcome(*one)) for one in failures])
         await self.output.add(NO_PATIENT, _warning_lines(_IGNORED if order.criteria.has_ignored else []))
         await self.output.add(NO_PATIENT, _warning_lines(_CLOSED_DUPLICATE if self._has_closed_duplicate else []))
@@ -378,6 +379,10 @@ def _order_of(query: RecordQuery, request: bytes) -> ExportOrder:
     saved = msgspec.json.decode(request, type=prepared(_SavedOrder))
     query = replace(_for_purpose(query, saved.purpose), trail=Trail(query.trail.origin, saved.sent or saved.request))
     return ExportOrder(query, saved.types, saved.patients, saved.request, saved.criteria)
+
+
+def _is_temporary(fault: Fault) -> bool:
+    return fault.status == 429 or fault.status >= 500
 
 
 def _outcome(patient: str, fault: Fault) -> bytes:

@@ -114,6 +114,18 @@ async def test_without_a_quorum_nothing_is_exported(place: Place) -> None:
 
 
 @pytest.mark.slow
+async def test_a_closed_chart_does_not_make_an_outage_look_like_a_refusal(place: Place) -> None:
+    place.patient("ann", observation("pulse"))
+    place.patient("ben", observation("weight"))
+    place.consent("ann")
+    await place.get("Observation?patient=ann")
+    assert (await finished(place, await ordered(place, "ben"))).status_code == 403
+    place.node.is_stuck = True
+    for patients in (("ben", "ann"), ("ann", "ben")):
+        assert (await finished(place, await ordered(place, *patients))).status_code == 503
+
+
+@pytest.mark.slow
 async def test_an_export_can_be_deleted(place: Place) -> None:
     place.patient("ann", observation("pulse"))
     place.consent("ann")
