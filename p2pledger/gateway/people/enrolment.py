@@ -238,7 +238,7 @@ class UpstreamPatients:
         if (found := await self._find_at_first_sight(patient)) is not None:
             return found.pid or await self._provisional_pid(patient)
         entry = next(iter(await self._entries([patient])), None)
-        return None if entry is None else await self.custodian.enrol_in_emergency(self.system, entry, self.wait_s)
+        return None if entry is None else await self.enrol_alone_in_emergency(entry)
 
     async def enrol_alone_in_emergency(self, entry: DetailedEntry) -> bytes | None:
         """Like `enrol_in_emergency`, but for a Patient that has been read already, and without looking for links."""

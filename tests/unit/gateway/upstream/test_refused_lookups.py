@@ -119,3 +119,19 @@ async def test_an_emergency_without_that_search_gives_nobody_the_identity_of_a_m
         answer = await clinic.in_emergency("Observation?patient=jones")
         assert clinic.pid("jones") != smith
         assert answer.status_code == 502, "another patient's number is a sign of a duplicate"
+
+
+async def test_a_patient_that_appears_during_an_emergency_does_not_get_the_identity_of_a_mistyped_number(
+    tmp_path, monkeypatch, answers
+):
+    async def not_found_once(scope, receive, send):
+        del answers["Patient/jones"]
+        await NOT_FOUND(scope, receive, send)
+
+    async with hospital_in(tmp_path, monkeypatch) as clinic:
+        serve(clinic, {"type": "Patient"}, {"type": "Observation"})
+        smith = await clinic.registry.admit(record("7"))
+        publish(clinic, "jones", "7", JONES)
+        answers["Patient/jones"] = not_found_once
+        assert (await clinic.in_emergency("Observation/pulse-jones")).status_code == 200
+        assert not answers and clinic.pid("jones") != smith
