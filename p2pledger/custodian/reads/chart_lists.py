@@ -295,14 +295,22 @@ class ChartLists:
         if not terms.startswith(LOSS_MARK) and await self._may_lack_all(request.pid):
             terms = DOUBT_MARK + terms[-len(DOUBT_MARK) :]
         is_marked = terms.startswith((LOSS_MARK, DOUBT_MARK))
-        return terms + OPEN_MARK if is_marked and await self._is_open(judge, request) else terms
+        is_open = is_marked and await self._is_open(judge, request)
+        if not is_open and terms.startswith(LOSS_MARK):  # The lost records may be all that her permission covers.
+            is_open = await self._permits_a_part(judge, request)
+        return terms + OPEN_MARK if is_open else terms
 
     async def _is_closed(self, judge: ReaderJudge, request: ListAllowed) -> bool:
         """Return whether the reader is known to be refused all records, and not merely because of a merge."""
         if self._custodian is None or (judge.held.merged and judge.is_closed_by_merge(request.purpose)):
             return False
-        query = self._coverage(self._custodian, judge, request)
-        return not (await self._is_open(judge, request) or await query.permits_a_part(judge))
+        return not (await self._is_open(judge, request) or await self._permits_a_part(judge, request))
+
+    async def _permits_a_part(self, judge: ReaderJudge, request: ListAllowed) -> bool:
+        """Return whether the reader could see any record, in a chart that no merge has closed."""
+        if self._custodian is None or (judge.held.merged and judge.is_closed_by_merge(request.purpose)):
+            return False
+        return await self._coverage(self._custodian, judge, request).permits_a_part(judge)
 
     async def _is_open(self, judge: ReaderJudge, request: ListAllowed) -> bool:
         """Return whether the reader could see some ordinary records, if there were any. A replica cannot tell."""

@@ -135,7 +135,7 @@ class ChartSource:
                 shown = await self.records.search(search.query, types, search.patient, parameters, part)
             doubts = [] if is_settled else await self._compare_record(search)
         except RefusalWithWarning as error:
-            return SourceAnswer(self, fault=error.fault, refusal_warning=error.warning)
+            return SourceAnswer(self, fault=error.refusal, refusal_warning=error.warning)
         except trio.TooSlowError:
             return self._failed(TOO_SLOW)
         except (RequestError, P2PLedgerError, ExceptionGroup) as error:

@@ -1,6 +1,7 @@
 """Define the interface that every source of records implements."""
 
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
 from typing import Protocol
 
 from p2pledger.gateway.disclosure.gate import Page
@@ -35,9 +36,10 @@ def damage_among(warnings: Iterable[str]) -> list[str]:
 class RefusalWithWarning(RequestError):
     """A source has no records to show, for a reason that a merged chart must mention."""
 
-    def __init__(self, fault: Fault, warning: str) -> None:
-        super().__init__(fault)
-        self.warning = warning
+    def __init__(self, refusal: Fault, warning: str, losses: Sequence[str] = ()) -> None:
+        """`losses` are added to the refusal's text, for a reader whose chart has no other source."""
+        super().__init__(replace(refusal, text=" ".join([refusal.text, *losses])) if losses else refusal)
+        self.refusal, self.warning = refusal, warning
 
 
 class RecordSource(Protocol):

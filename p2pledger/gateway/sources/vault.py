@@ -512,7 +512,7 @@ class VaultReader:
             error = (refusal_by_merge if is_closed else refusal)(query, await self.directory.member(query.caller))
             gaps = [*losses, *(f"{name} {why}." for name, why in sorted(missing.items()) if why == _HAS_DUPLICATE)]
             if gaps:  # No access has been allowed, so there is no page to put the warning on.
-                raise RefusalWithWarning(error.fault, " ".join(gaps).removesuffix("."))
+                raise RefusalWithWarning(error.fault, " ".join(gaps).removesuffix("."), losses)
             raise RequestError(LOST_PATIENT) if not is_closed and await self._may_be_lost(requester) else error
         warnings = [f"{name} {why}." for name, why in sorted(missing.items())]
         copied = (vault.name for vault in listed if vault.may_be_from_replica)

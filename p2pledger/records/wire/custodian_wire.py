@@ -724,7 +724,8 @@ DOUBT_MARK = b"may lack"
 OPEN_MARK = b"but open"
 """How a stamp ends if the list is empty, although the reader could see some ordinary records.
 
-Only a stamp with either mark has it, and that of a chart with a duplicate.
+Only a stamp with either mark has it, and that of a chart with a duplicate. After LOSS_MARK, a permission for any part
+of the chart is enough.
 """
 
 

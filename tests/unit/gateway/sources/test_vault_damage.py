@@ -104,6 +104,15 @@ def test_a_permission_for_a_part_makes_an_unlisted_chart_neither_empty_nor_close
     assert (permitted.status, blocked.status) == (503, 403)
 
 
+def test_a_reader_is_told_of_a_loss_that_may_have_taken_all_that_her_permission_covers():
+    permission = Grant(Consent(1, "ann", only=Selection("year", "2024")))
+    block, stranger = Grant(Consent(2, "ann", "block", _DOCTOR.subject, ())), Search("Observation", "nobody")
+    steps = permission, Fail("lost batches"), Wait(1), _SEARCH, block, Wait(1), _SEARCH, Ask(_DOCTOR, stranger)
+    permitted, blocked, unknown = _answers(1, *steps, policy="deny")
+    assert permitted.status == 403 and "has lost records" in permitted.text
+    assert (blocked.status, blocked.replies[0].body) == (403, unknown.replies[0].body)
+
+
 @pytest.mark.parametrize("damage", _FILE_DAMAGE)
 def test_a_file_that_no_replica_has_is_damage_and_no_outage(damage, monkeypatch):
     async def fetch_without_copies(service, refs):
