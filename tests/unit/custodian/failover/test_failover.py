@@ -17,7 +17,7 @@ from p2pledger.custodian.failover.failover import FailoverReplica
 from p2pledger.custodian.failover.replica_handover import TERM_MS, FailoverUpdater
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.custodian.reads import list_progress
-from p2pledger.custodian.reads.chart_lists import ChartLists
+from p2pledger.custodian.reads.access_preview import AccessPreview
 from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.custodian.service.database import Tables
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
@@ -209,7 +209,7 @@ async def test_a_stand_in_gets_keys_of_manifests_alone_and_again_when_it_needs_t
 
 
 async def test_a_replica_asks_for_time_only_while_it_lists(outage: Outage, monkeypatch: pytest.MonkeyPatch) -> None:
-    parts, during = ChartLists._parts, []
+    allowed, during = AccessPreview.allowed, []
 
     async def needs_time() -> bool:
         question = AskStandIn(id16("Berg"), AskListProgress(PID))
@@ -219,10 +219,10 @@ async def test_a_replica_asks_for_time_only_while_it_lists(outage: Outage, monke
 
     async def ask_midway(*given):
         during.append(await needs_time())
-        return await parts(*given)
+        return await allowed(*given)
 
     monkeypatch.setattr(list_progress, "_RECORDS_PER_S", 0.01)
-    monkeypatch.setattr(ChartLists, "_parts", ask_midway)
+    monkeypatch.setattr(AccessPreview, "allowed", ask_midway)
     await outage.brief()
     await outage.client.changed(PHYSICIAN, PID, "TREAT", b"")
     assert during == [True] and not await needs_time()
