@@ -9,10 +9,12 @@ import httpx2
 import pytest
 import trio
 
+from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.operations.export_files import LIFETIME_S, MANIFEST_FILE, ExportLimits
 from p2pledger.gateway.operations.export_jobs import owner_of
 from p2pledger.gateway.operations.export_store import ExportStore, RunEnded
 from p2pledger.home.store_settings import Location
+from p2pledger.primitives.errors import Code
 from p2pledger.service.database.keys import StoreKeys
 from p2pledger.service.database.store import Store
 from p2pledger.service.http.auth.scopes import Scopes
@@ -123,6 +125,20 @@ async def test_a_closed_chart_does_not_make_an_outage_look_like_a_refusal(place:
     place.node.is_stuck = True
     for patients in (("ben", "ann"), ("ann", "ben")):
         assert (await finished(place, await ordered(place, *patients))).status_code == 503
+
+
+@pytest.mark.slow
+async def test_without_a_quorum_a_closed_chart_looks_like_an_unknown_patient(place: Place) -> None:
+    place.patient("ann", observation("pulse"))
+    place.patient("ben", observation("weight"))
+    place.consent("ann")
+    await place.get("Observation?patient=ann")
+    place.node.is_stuck = True
+    closed, unknown = [await finished(place, await ordered(place, one)) for one in ("ben", "nobody")]
+    assert (closed.status_code, closed.text) == (403, unknown.text)
+    place.node.is_stuck = False
+    assert await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)
+    assert [line.decision for line in place.log("ben")] == [Code.E_NO_CONSENT]
 
 
 @pytest.mark.slow
