@@ -72,9 +72,7 @@ class SharedAccesses:
     ) -> AccessOutcome:
         """Return the positions of the records that the chain allows. Raise what `Decisions.decide` raises."""
         if not may_wait:
-            # A refusal needs no quorum. Reporting an outage instead would tell a closed chart from an unknown patient.
-            is_refused = not any(one.should_allow for one in wanted.requests)
-            return await self._decisions.decide(requester, wanted.requests, may_wait=is_refused)
+            return await self._decisions.decide(requester, wanted.requests, may_wait=False)
         key = _key(requester, wanted.index.pid)
         round_ = self._rounds.get(key)
         if round_ is None:

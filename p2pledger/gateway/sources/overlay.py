@@ -462,7 +462,9 @@ class OverlayReader:
                 shared = self.authoriser.shared_lookups(query, requester, patient)
                 items = await find(patient, chart.rules)
                 return await self.authoriser.predict(query, chart, requester, patient, items, shared)
-        await self.authoriser.decide(query, patient, chart.nothing(requester), ())
+        # Even an export's refusal needs no quorum. An outage error would tell a closed chart from an unknown patient.
+        refused = query if query.may_wait else replace(query, may_wait=True, may_lease=False)
+        await self.authoriser.decide(refused, patient, chart.nothing(requester), ())
         if query.only_reads and query.guest is None and chart.rules.is_closed_by_merge(requester):
             raise refusal_by_merge(query, await self.authoriser.directory.member(query.caller))
         await self.authoriser.refuse_chart(query)

@@ -20,6 +20,7 @@ from p2pledger.service.database.store import Store
 from p2pledger.service.http.auth.scopes import Scopes
 from p2pledger.service.http.auth.tokens import Bearer
 from p2pledger.service.http.errors import RequestError
+from p2pledger.wallet.consents import Scope
 from tests.unit.gateway.place import Place, observation
 
 
@@ -139,6 +140,18 @@ async def test_without_a_quorum_a_closed_chart_looks_like_an_unknown_patient(pla
     place.node.is_stuck = False
     assert await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)
     assert [line.decision for line in place.log("ben")] == [Code.E_NO_CONSENT]
+
+
+@pytest.mark.slow
+async def test_without_a_quorum_an_open_chart_with_nothing_to_show_does_not_finish_an_export(place: Place) -> None:
+    place.patient("ann", observation("pulse"))
+    place.patient("ben", observation("weight"))
+    place.consent("ann")
+    conditions = place.organisation.custodian.handle(place.people["ben"].did, "class", "Condition")
+    place.consent("ben", scope=Scope(labels=(), classes=(conditions,)))
+    await place.get("Observation?patient=ann")
+    place.node.is_stuck = True
+    assert (await finished(place, await place.get("Patient/ben/$export?_type=Observation"))).status_code == 503
 
 
 @pytest.mark.slow
