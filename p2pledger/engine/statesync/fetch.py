@@ -247,12 +247,14 @@ class StateFetcher:
                 self._wanted = MissingState.beyond(peer.shown, own, self._held)
 
     def _forget_useless(self, peers: list[_Peer]) -> None:
-        """Ignore checkpoints too close to header-only blocks, because the executor needs the last blocks' results.
+        """Ignore checkpoints that we have passed, or that are too close to header-only blocks.
 
-        A peer moves to a newer checkpoint only after it has been left alone for a while.
+        The executor needs the last blocks' results. A peer moves to a newer checkpoint only after it has been left
+        alone for a while.
         """
+        useless = max(self._executor.executed, self._bare + 2 * limits.WINDOW_MAX if self._bare else 0)
         for peer in peers:
-            if self._bare and peer.shown is not None and peer.shown.checkpoint <= self._bare + 2 * limits.WINDOW_MAX:
+            if peer.shown is not None and peer.shown.checkpoint <= useless:
                 self._release(peer)
                 peer.shown, peer.was_silent = None, True
                 peer.until_ms = self._timers.monotonic_ms + IDLE_MS + PAUSE_MS

@@ -225,6 +225,24 @@ def test_nodes_that_know_nothing_of_it_are_never_asked() -> None:
     arrives(street(old))
 
 
+def test_peers_with_an_outdated_checkpoint_are_left_alone_until_they_can_show_a_newer_one() -> None:
+    """Like real peers, these keep their snapshot for as long as somebody asks about it."""
+    asked_ms: dict[int, int] = {}
+    renewed: set[int] = set()
+
+    def outdated(source: int, target: int, message: PeerMessage) -> PeerMessage:
+        if isinstance(message, Transfer) and isinstance(message.part, StateShown) and source not in renewed:
+            if around.now - asked_ms.get(source, around.now) < serve.IDLE_MS:
+                asked_ms[source] = around.now
+                return Transfer(replace(message.part, checkpoint=Height(0)))
+            renewed.add(source)
+        return message
+
+    around = street(outdated)
+    assert "state_taken" in arrives(around, 2 * serve.IDLE_MS).notes
+    assert len(asked_ms) == LATE
+
+
 def test_what_is_the_same_as_in_its_own_state_is_not_sent() -> None:
     """Parts that have not changed since the last checkpoint of the late one are left out: here, the founders'."""
     around = street()
