@@ -8,6 +8,7 @@ must then match those of an honest validator. The victim is a candidate, so that
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Literal
 
+from p2pledger.chain.batch import is_by_origin
 from p2pledger.chain.pruned import PrunedBatch, prunable
 from p2pledger.engine import messages as wire
 from p2pledger.engine.events import LinkDown
@@ -15,7 +16,7 @@ from p2pledger.engine.ports import PutPruned
 from p2pledger.engine.statesync.pruned_blocks import bodies_of
 from p2pledger.engine.sync import RETRY_MS
 from p2pledger.execution.keys import account_number
-from p2pledger.primitives.ids import BatchId, Height
+from p2pledger.primitives.ids import BatchId, ChainId, Height
 from p2pledger.sim.adversaries import Fabricator
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.node import ACCUSATIONS
@@ -143,9 +144,7 @@ class Eclipse:
             body, left = victim.ledger.body(key), victim.ledger.pruned(key)
             if body is None or body != witness.ledger.body(key):
                 whole = self._whole.get(key) or prunable(witness.ledger.body(key) or b"")
-                if left is None or left != whole.without(
-                    {at for at, one in enumerate(left.transactions) if one.operations is None}
-                ):
+                if left is None or not _is_pruned_from(whole, left, witness.engine.charters.chain):
                     return "batches"
         held, true = (engine.executor.receipts_at(height) for engine in (victim.engine, witness.engine))
         if len(held) != len(true) or any(one not in (it, it.pruned()) for one, it in zip(held, true, strict=True)):
@@ -159,3 +158,10 @@ class Eclipse:
             if number is not None and executor.receipt(number, signed.nonce) is None:
                 return "keys of receipts"
         return ""
+
+
+def _is_pruned_from(whole: PrunedBatch, left: PrunedBatch, chain: ChainId) -> bool:
+    """Tell whether a pruned batch has the true transactions and a valid seal. No header proves whose seal (P21)."""
+    gone = {at for at, one in enumerate(left.transactions) if one.operations is None}
+    is_sealed = is_by_origin(chain, left.origin, left.sequence, left.transactions_hash, left.signature)
+    return is_sealed and left.transactions == whole.without(gone).transactions

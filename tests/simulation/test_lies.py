@@ -48,6 +48,12 @@ def test_a_proposal_is_checked_against_its_own_ancestors():
     assert run_plan(Kind().plans(8)[1]).reached["request denied by a restriction"]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [363, 458], ids=["a liar's seal on a pruned batch", "an outdated checkpoint"])
+def test_state_sync_survives_two_liars(seed):
+    assert run_plan(Kind(7, "lies", byzantine=2).plan(seed)).reached["state taken"]
+
+
 @pytest.mark.slow
 def test_both_layers_notice_an_unverified_lock_in_a_new_view():
     switches = Switches(frozenset([LOCK]))
