@@ -80,7 +80,7 @@ class _Peer:
     """The deadline for the open request or, if there is none, the earliest time for the next one."""
     pause_ms: int = PAUSE_MS
     was_silent: bool = False
-    """Whether the peer failed to say which checkpoint it serves."""
+    """Whether the peer has failed to help, so that a checkpoint is chosen without waiting for it."""
     empty_answers: int = 0
     patience: int = EMPTY_ANSWERS_MAX
     is_faulty: bool = False
@@ -187,8 +187,8 @@ class StateFetcher:
         return None if data is None else decode(PastBlock, data, limits.FRAME_BYTES_MAX).header
 
     def _give_up(self, peer: _Peer, now: int) -> None:
-        peer.was_silent |= isinstance(peer.request, HeaderRequest)
         self._release(peer)
+        peer.shown, peer.was_silent = None, True  # Otherwise it could hold us to a checkpoint that nobody else serves.
         peer.until_ms, peer.pause_ms = now + peer.pause_ms, min(2 * peer.pause_ms, PAUSE_MS_MAX)
 
     def _release(self, peer: _Peer) -> None:
@@ -203,11 +203,10 @@ class StateFetcher:
         if peer.more is not None:
             more, peer.more = peer.more, None
             return more
-        is_late = peer.shown.checkpoint <= self._executor.executed
-        if self._wanted is None and not is_late:
+        if self._wanted is None:
             is_asked = any(isinstance(other.request, PastRequest) for other in self._peers.values())
             return None if is_asked or not self._has_most(peer) else PastRequest(Height(self._tip.height + 1))
-        if self._wanted is None or peer.shown != self._wanted.target:
+        if peer.shown != self._wanted.target:
             peer.shown = None  # Ask again later, when it may serve a different checkpoint.
             peer.until_ms = self._timers.monotonic_ms + PAUSE_MS
             return None
@@ -262,8 +261,7 @@ class StateFetcher:
     def _goal(self, peers: list[_Peer]) -> Height:
         """Return the median of the offered checkpoints, which f Byzantine peers cannot push past the honest ones."""
         heights = sorted(peer.shown.checkpoint for peer in peers if peer.shown is not None)
-        later = [height for height in heights if height > self._executor.executed]
-        return later[(len(later) - 1) // 2] if later else Height(0)
+        return heights[(len(heights) - 1) // 2] if heights else Height(0)
 
     def _refuse(self, node: NodeId, reason: str) -> Iterator[EngineEffect]:
         peer = self._peer(node)
@@ -282,6 +280,8 @@ class StateFetcher:
             return
         if not isinstance(part, StateShown) and part.request != peer.request:
             return  # A late reply to an earlier request.
+        if isinstance(part, StateShown) and peer.shown is not None and part.checkpoint == peer.shown.checkpoint:
+            return  # It is late too, or the peer repeats its offer instead of serving it.
         waits_ms = ASK_MS + len(encode(part)) // ANSWER_BYTES_PER_MS
         peer.until_ms, peer.pause_ms = self._timers.monotonic_ms + waits_ms, PAUSE_MS
         try:

@@ -13,11 +13,12 @@
 However large the state is, only a small part of it is in memory at a time.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
+from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig
-from p2pledger.chain.pruned import AnyBatch
+from p2pledger.chain.pruned import AnyBatch, PrunedBatch, prunable
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.epochs import entering
@@ -40,7 +41,7 @@ from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import UnusableStore
-from p2pledger.primitives.ids import BatchId, Height
+from p2pledger.primitives.ids import BatchId, Height, TransactionId
 from p2pledger.state import tree
 from p2pledger.state.buckets import PAIR_BYTES, bucket_of
 from p2pledger.state.tree_shape import SHAPE_KEY, TreeShape
@@ -127,6 +128,27 @@ def batch_writes(ledger: LedgerStore, key: BatchId, batch: AnyBatch) -> Iterator
         yield PutPruned(key, batch)
 
 
+def block_writes(
+    ledger: LedgerStore, header: Header, batches: Sequence[AnyBatch], append: AppendBlock | None = None
+) -> list[LedgerWrite]:
+    """Return the writes that store a downloaded block's batches, with `append` if the block is new.
+
+    A header does not prove how its transactions are divided among pruned batches. A body that we hold therefore gives
+    way to a pruned form with other transactions, since a mix of the two divisions would lose one or store it twice.
+    """
+    pairs = [*zip(header.batches, batches, strict=False)]
+    writes = [write for key, batch in pairs for write in batch_writes(ledger, key, batch)]
+    writes += [] if append is None else [append]
+    for key, batch in pairs:  # Only a committed block's body can be pruned.
+        if isinstance(batch, PrunedBatch) and (body := ledger.body(key)) and _ids(prunable(body)) != _ids(batch):
+            writes.append(PutPruned(key, batch))
+    return writes
+
+
+def _ids(batch: PrunedBatch) -> list[TransactionId]:
+    return [one.id for one in batch.transactions]
+
+
 def _append(staging: StagingStore, ledger: LedgerStore, last: Height, bare: Height) -> None:
     """Append the staged blocks to the ledger, many per write, because each write costs an fsync."""
     tip = ledger.tip()
@@ -136,12 +158,10 @@ def _append(staging: StagingStore, ledger: LedgerStore, last: Height, bare: Heig
     size = 0
     for block in _blocks(staging, tip + 1, last):
         height = block.header.height
-        for key, batch in zip(block.header.batches, block.batches, strict=False):
-            writes += batch_writes(ledger, key, batch)
-            size += len(batch) if isinstance(batch, bytes) else limits.BATCH_BYTES_MAX
+        size += sum(len(one) if isinstance(one, bytes) else limits.BATCH_BYTES_MAX for one in block.batches)
         certificate, charter = staging.get(at(CERTIFICATE, height)), staging.get(at(CHARTER, height))
         proof = None if certificate is None else decode(Certificate, certificate, limits.FRAME_BYTES_MAX)
-        writes.append(AppendBlock(CommittedRecord(block.header, proof)))
+        writes += block_writes(ledger, block.header, block.batches, AppendBlock(CommittedRecord(block.header, proof)))
         if charter is not None:
             writes += entering(decode(NextEpochConfig, charter, limits.FRAME_BYTES_MAX), block.header)
         if charter is not None or height == last or height % BLOCKS_EACH == 0 or size > BYTES_EACH:

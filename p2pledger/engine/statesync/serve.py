@@ -43,7 +43,7 @@ VIEW_MS = 600_000
 GROWTH_MAX = 16 * 1024 * 1024
 """The served snapshot is closed after this many bytes of new blocks, which change a few hundred thousand rows."""
 IDLE_MS = 30_000
-"""The served snapshot is closed after this long without a request."""
+"""The served snapshot is closed after this long without a download. Merely asking what we serve does not count."""
 BYTES_MAX = 256 * 1024
 """The target size of one state sync reply. The last item in a reply may take it over this size."""
 PAIRS_BYTES_MAX = limits.FRAME_BYTES_MAX - 1024
@@ -131,9 +131,12 @@ class StateServer:
                 return None
             self._shown = StateShown(self._view.height, part_hashes(self._view.tree), self._ledger.gone())
             self._until_ms, self._grown_max = now + VIEW_MS, self._limit.grown + GROWTH_MAX
-        self._idle_ms = now + IDLE_MS
-        self._timers.at(DEADLINE, min(self._until_ms, self._idle_ms))
+            self._keep_open()
         return self._shown
+
+    def _keep_open(self) -> None:
+        self._idle_ms = self._timers.monotonic_ms + IDLE_MS
+        self._timers.at(DEADLINE, min(self._until_ms, self._idle_ms))
 
     def answer(
         self, node: NodeId, request: PastRequest | PairsRequest | GroupsRequest | RowsRequest
@@ -146,6 +149,7 @@ class StateServer:
         shown, view = self.shown(), self._view
         if shown is None or view is None or shown.checkpoint != request.checkpoint:
             return shown
+        self._keep_open()
         if isinstance(request, PairsRequest):
             return _pairs(view, request)
         if isinstance(request, GroupsRequest):

@@ -8,7 +8,7 @@ from pathlib import Path
 from p2pledger.engine.archive import ArchivePart, ArchiveReader
 from p2pledger.engine.messages import PastBlock, PastReply
 from p2pledger.engine.ports import LedgerStore, LedgerWrite, TakeBack
-from p2pledger.engine.statesync.install import batch_writes
+from p2pledger.engine.statesync.install import block_writes
 from p2pledger.engine.statesync.pruned_blocks import receipt_keys
 from p2pledger.home.home import Home
 from p2pledger.node.home.damage import require_sound_state
@@ -120,8 +120,8 @@ def _take_part_back(part: PastReply, ledger: LedgerStore, state: LmdbStateStore)
                 f"block {header.height} of this ledger differs from the archived one: the chain has forked"
             )
         if header.height <= ledger.gone():
-            for key, batch in zip(header.batches, block.batches, strict=True):
-                writes += batch_writes(ledger, key, batch)
+            assert len(block.batches) == len(header.batches), "the archive was checked"
+            writes += block_writes(ledger, header, block.batches)
     if first <= ledger.gone():
         ledger.apply([*writes, TakeBack(first)])
     with state.snapshot() as snapshot:

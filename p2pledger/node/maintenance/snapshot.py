@@ -42,7 +42,7 @@ from p2pledger.engine.ports import (
     LiftHalt,
     StateFlush,
 )
-from p2pledger.engine.statesync.install import batch_writes
+from p2pledger.engine.statesync.install import block_writes
 from p2pledger.execution import keys
 from p2pledger.home.files import make_folder
 from p2pledger.home.home import Home
@@ -588,12 +588,12 @@ def _append(ledger: LmdbLedgerStore, checked: VerifiedSnapshot, source: BinaryIO
 
 
 def _writes(ledger: LedgerStore, block: KeptBlock) -> list[LedgerWrite]:
-    writes: list[LedgerWrite] = []
-    for key, whole, left in zip(block.record.header.batches, block.whole, block.pruned, strict=False):
+    batches: list[AnyBatch] = []
+    for whole, left in zip(block.whole, block.pruned, strict=False):
         batch = left if whole is None else whole
         assert batch is not None, "the file was checked"
-        writes += batch_writes(ledger, key, batch)
-    return [*writes, AppendBlock(block.record)]
+        batches.append(batch)
+    return block_writes(ledger, block.record.header, batches, AppendBlock(block.record))
 
 
 def _replace_state(home: Home, checked: VerifiedSnapshot) -> GapCount:

@@ -41,15 +41,23 @@ def test_a_view_ends_when_nobody_asks_when_it_is_old_and_when_much_has_changed()
     assert isinstance(stage.showing.shown(), StateShown) and stage.is_open
     stage.passes(IDLE_MS)
     assert not stage.is_open
-    stage.showing.shown()
+    checkpoint = stage.showing.shown().checkpoint
     for _ in range(VIEW_MS // (IDLE_MS // 2)):
         assert stage.is_open
-        stage.showing.shown()
+        stage.rows_for(1, checkpoint)
         stage.passes(IDLE_MS // 2)
     assert not stage.is_open
     stage.showing.shown()
     stage.limit.chain_grew(GROWTH_MAX + 1)
     stage.passes(1)
+    assert not stage.is_open
+
+
+def test_asking_what_is_served_does_not_keep_a_view_open() -> None:
+    stage = Stage()
+    for _ in range(2):
+        stage.showing.shown()
+        stage.passes(IDLE_MS // 2)
     assert not stage.is_open
 
 

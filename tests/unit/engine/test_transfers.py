@@ -1,5 +1,6 @@
 """P21: a state that nobody can compute any more is taken from peers, part by part, and each part is proven."""
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 
@@ -20,7 +21,7 @@ from p2pledger.engine.messages import (
     Transfer,
     TransferPart,
 )
-from p2pledger.engine.ports import PutBody, PutPruned, StateFlush
+from p2pledger.engine.ports import AppendBlock, PutBody, PutPruned, StateFlush
 from p2pledger.engine.statesync import install, pruned_blocks, serve
 from p2pledger.engine.statesync.received import ReceivedState
 from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
@@ -225,22 +226,42 @@ def test_nodes_that_know_nothing_of_it_are_never_asked() -> None:
     arrives(street(old))
 
 
-def test_peers_with_an_outdated_checkpoint_are_left_alone_until_they_can_show_a_newer_one() -> None:
-    """Like real peers, these keep their snapshot for as long as somebody asks about it."""
+@pytest.mark.parametrize("first", ["is outdated too", "only offers", "repeats its offer"])
+def test_peers_with_an_outdated_checkpoint_are_left_alone_until_they_can_show_a_newer_one(first: str) -> None:
+    """Like nodes of 0.4.0, these keep a snapshot while somebody asks about it, and only their third is of use."""
     asked_ms: dict[int, int] = {}
-    renewed: set[int] = set()
+    renewals = Counter[int]()
+    offers: list[PeerMessage] = []
 
-    def outdated(source: int, target: int, message: PeerMessage) -> PeerMessage:
-        if isinstance(message, Transfer) and isinstance(message.part, StateShown) and source not in renewed:
-            if around.now - asked_ms.get(source, around.now) < serve.IDLE_MS:
-                asked_ms[source] = around.now
-                return Transfer(replace(message.part, checkpoint=Height(0)))
-            renewed.add(source)
-        return message
+    def outdated(source: int, target: int, message: PeerMessage) -> PeerMessage | None:
+        if target != LATE or not isinstance(message, Transfer) or isinstance(message.part, PastReply):
+            return message
+        if source == 0 and first != "is outdated too":
+            if isinstance(message.part, StateShown):
+                offers.append(message)
+                return message
+            return offers[0] if first == "repeats its offer" else None
+        renewals[source] += around.now - asked_ms.get(source, around.now) >= serve.IDLE_MS
+        asked_ms[source] = around.now
+        return message if renewals[source] >= 2 else Transfer(replace(message.part, checkpoint=Height(0)))
 
     around = street(outdated)
-    assert "state_taken" in arrives(around, 2 * serve.IDLE_MS).notes
-    assert len(asked_ms) == LATE
+    assert "state_taken" in arrives(around, 4 * serve.IDLE_MS).notes
+    assert max(renewals.values()) == 2
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_a_held_body_gives_way_only_to_a_pruned_form_with_other_transactions(is_moved: bool) -> None:
+    (key, body), (_, other), *_ = first_bodies()
+    whole = ledger_with(lambda height: True, 10)
+    record = next(one for at in range(1, 11) if key in (one := whole.block(Height(at))).header.batches)
+    ledger = ledger_with(lambda height: True, record.header.height - 1)
+    ledger.apply([PutBody(key, body)])
+    left = prunable(body).without({0})
+    left = replace(left, transactions=left.transactions + prunable(other).transactions * is_moved)
+    batches = [left if one == key else whole.body(one) for one in record.header.batches]
+    ledger.apply(install.block_writes(ledger, record.header, batches, AppendBlock(record)))
+    assert (ledger.body(key), ledger.pruned(key)) == ((None, left) if is_moved else (body, None))
 
 
 def test_what_is_the_same_as_in_its_own_state_is_not_sent() -> None:
