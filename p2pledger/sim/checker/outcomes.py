@@ -43,6 +43,8 @@ class _Sender:
     highest: int = 0
     is_known: bool = False
     """Whether the account certainly exists. Until it does, a failed transaction consumes no nonce."""
+    first_success: tuple[int, int] = (0, 0)
+    """The position of the receipt that first showed that the sender has an account, if one did."""
 
 
 class Outcomes:
@@ -225,6 +227,8 @@ class Outcomes:
         sender = self._senders.setdefault(transaction.sender, _Sender())
         used = self._used.get(place)
         here = (receipt.height, receipt.index)
+        if receipt.code == OK and not sender.is_known:
+            sender.first_success = here
         if receipt.code == OK or sender.is_known:  # The chain itself shows that there is an account.
             self._without_account.discard(here)
         if receipt.code == E_NONCE:
@@ -244,7 +248,9 @@ class Outcomes:
             self.duties.append(transaction.operations)
         # A sender without an account has no nonces to use, so its failed transaction may be ordered again.
         earlier = self.executed.get(transaction.id, here)
-        if earlier != here and earlier not in self._without_account and transaction.id in self.answered:
+        registered = sender.first_success  # It may have opened the account later in the block of that failure.
+        lacked_account = earlier in self._without_account or (earlier[0] == registered[0] and earlier < registered)
+        if earlier != here and not lacked_account and transaction.id in self.answered:
             raise InvariantBroken(f"9, I5: answered transaction {transaction.id.hex()[:8]} is present twice")
         self.executed[transaction.id] = here
 

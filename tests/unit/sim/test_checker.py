@@ -535,6 +535,24 @@ def a_failure_is_repeated_by_a_sender_that_may_have_an_account(is_forged: bool) 
     _fails_and_is_ordered_again(history, _signed_by_a_stranger(history, 1), Code.E_STATE, not is_forged)
 
 
+@breaks("5, I2: transaction .* was executed twice")
+def a_failure_is_repeated_that_came_after_the_senders_registration(is_forged: bool) -> None:
+    history = History()
+    failure, registration = _signed_by_a_stranger(history, 1), _signed_by_a_stranger(history, 2)
+    order = (registration, failure) if is_forged else (failure, registration)
+    for transaction in order:
+        history.observer.submitted(transaction.data)
+    first = history.block_of(*order)
+    history.commits(first)
+    codes = {failure.id: Code.E_STATE, registration.id: Code.OK}
+    receipts = [history.receipt(first, one, at, code=codes[one.id]) for at, one in enumerate(order)]
+    history.executes(0, first, receipts)
+    history.observer.answered(0, failure.id, receipts[order.index(failure)])
+    second = history.block_of(failure, parent=first)
+    history.commits(second)
+    history.executes(0, second, [history.receipt(second, failure, code=Code.E_STATE)])
+
+
 @breaks("9, I5: answered transaction .* is present twice")
 def a_member_is_said_to_have_no_account(is_forged: bool) -> None:
     history = History()
