@@ -57,6 +57,8 @@ ANSWER_MS = 3_000
 PAUSE_MS = 1_000
 PAUSE_MS_MAX = 60_000
 """The longest backoff for a peer that does not answer. The backoff starts at `PAUSE_MS` and doubles."""
+FORGET_PAUSE_MS = 8_000
+"""A peer's checkpoint is forgotten once its backoff reaches this, which takes four time-outs in a row."""
 TELL_MS = 10_000
 EMPTY_ANSWERS_MAX = 200
 """After this many consecutive replies without a state row that we lack, other peers are asked for the same parts."""
@@ -187,8 +189,14 @@ class StateFetcher:
         return None if data is None else decode(PastBlock, data, limits.FRAME_BYTES_MAX).header
 
     def _give_up(self, peer: _Peer, now: int) -> None:
+        """Back off from a peer, and forget its checkpoint if it keeps failing.
+
+        Otherwise it could hold us to a checkpoint that nobody else serves. One time-out is not enough: a slow reply is
+        still accepted if we repeat the request, and changing the checkpoint repeats part of the download.
+        """
+        if peer.shown is None or peer.pause_ms >= FORGET_PAUSE_MS or peer.empty_answers > peer.patience:
+            peer.shown, peer.was_silent = None, True
         self._release(peer)
-        peer.shown, peer.was_silent = None, True  # Otherwise it could hold us to a checkpoint that nobody else serves.
         peer.until_ms, peer.pause_ms = now + peer.pause_ms, min(2 * peer.pause_ms, PAUSE_MS_MAX)
 
     def _release(self, peer: _Peer) -> None:
@@ -329,5 +337,5 @@ class StateFetcher:
             yield WriteStagingRows(rows)
         peer.empty_answers = 0 if rows else peer.empty_answers + 1
         if peer.empty_answers > peer.patience:
-            peer.patience *= 2  # An honest peer may need this long to find a few rows among millions.
             self._give_up(peer, self._timers.monotonic_ms)
+            peer.patience *= 2  # An honest peer may need this long to find a few rows among millions.

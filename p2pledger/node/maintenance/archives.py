@@ -120,7 +120,8 @@ def _take_part_back(part: PastReply, ledger: LedgerStore, state: LmdbStateStore)
                 f"block {header.height} of this ledger differs from the archived one: the chain has forked"
             )
         if header.height <= ledger.gone():
-            assert len(block.batches) == len(header.batches), "the archive was checked"
+            if len(block.batches) != len(header.batches):
+                raise InvalidInput(f"the archive lacks the batches of block {header.height}: use another member's")
             writes += block_writes(ledger, header, block.batches)
     if first <= ledger.gone():
         ledger.apply([*writes, TakeBack(first)])

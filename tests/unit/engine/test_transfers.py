@@ -21,7 +21,7 @@ from p2pledger.engine.messages import (
     Transfer,
     TransferPart,
 )
-from p2pledger.engine.ports import AppendBlock, PutBody, PutPruned, StateFlush
+from p2pledger.engine.ports import AppendBlock, LetGo, PutBody, PutPruned, StateFlush
 from p2pledger.engine.statesync import install, pruned_blocks, serve
 from p2pledger.engine.statesync.received import ReceivedState
 from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
@@ -248,6 +248,22 @@ def test_peers_with_an_outdated_checkpoint_are_left_alone_until_they_can_show_a_
     around = street(outdated)
     assert "state_taken" in arrives(around, 4 * serve.IDLE_MS).notes
     assert max(renewals.values()) == 2
+
+
+def test_one_lost_reply_does_not_cost_the_blocks_that_only_this_peer_has_in_full() -> None:
+    lost: list[PeerMessage] = []
+
+    def loses_one(source: int, target: int, message: PeerMessage) -> PeerMessage | None:
+        if source == 0 and not lost and isinstance(message, Transfer) and isinstance(message.part, PastReply):
+            lost.append(message)
+            return None
+        return message
+
+    peers = [*map(pruned, range(LATE))]
+    for peer in peers[1:]:
+        peer.ledger.apply([LetGo(Height(10), range(0))])
+    late = arrives(Street(*peers, Neighbour(LATE, empty_ledger()), change=loses_one))
+    assert lost and late.ledger.gone() == 0
 
 
 @pytest.mark.parametrize("is_moved", [False, True])
