@@ -856,11 +856,13 @@ class VaultReader:
         finish: _Finish = lambda record, _: record,
     ) -> list[GrantedRecord]:
         """Decrypt the intact records under these keys, and add to `warnings` if any other is left out."""
-        opened = await self.sessions.open_intact(requester, patient, [*wanted.values()], query.now_ms)
-        damaged = {one.custodian.organisation for one in wanted.values() if one.record.ref not in opened}
-        warnings += (_why_left_out(vault) for vault in self.vaults if vault.custodian.organisation in damaged)
-        intact = {key: one for key, one in wanted.items() if one.record.ref in opened}
-        return [finish(*pair) for pair in await self._as_served(query, requester, patient, intact, opened)]
+        found = await self.sessions.open_intact(requester, patient, [*wanted.values()], query.now_ms)
+        left_out = [one for one in wanted.values() if one.record.ref not in found.opened]
+        for vault in self.vaults:
+            if refs := {one.record.ref for one in left_out if one.custodian is vault.custodian}:
+                warnings.append(_why_left_out(vault, refs & found.damaged))
+        intact = {key: one for key, one in wanted.items() if one.record.ref in found.opened}
+        return [finish(*pair) for pair in await self._as_served(query, requester, patient, intact, found.opened)]
 
     async def _as_served(
         self,
@@ -912,9 +914,11 @@ class VaultReader:
         )
 
 
-def _why_left_out(vault: VaultCustodian) -> str:
-    """Return the warning for a record that is listed but not served. A replica may only lack the latest correction."""
-    return f"Records of {vault.name} {_FROM_A_COPY}." if vault.may_be_from_replica else f"{vault.name} {DAMAGED}."
+def _why_left_out(vault: VaultCustodian, damaged: Collection[RecordRef]) -> str:
+    """Return the warning for records that a vault has listed but not served, of which these are lost or altered."""
+    if vault.may_be_from_replica and not damaged:  # It has yet to get a correction, which may have hidden the record.
+        return f"Records of {vault.name} {_FROM_A_COPY}."
+    return f"{vault.name} {DAMAGED}."
 
 
 def _fault_for(missing: Mapping[str, str]) -> Fault:

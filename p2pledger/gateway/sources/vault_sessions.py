@@ -121,6 +121,15 @@ class EmptyAccess(Value, frozen=True):
 
 
 @dataclass(slots=True)
+class IntactRecords:
+    """The records that could be opened. Any other is damaged, or has a correction that its vault lacks."""
+
+    opened: dict[RecordRef, OpenedRecord] = field(default_factory=dict)
+    damaged: set[RecordRef] = field(default_factory=set)
+    """The records whose files are lost or altered."""
+
+
+@dataclass(slots=True)
 class _Session:
     """One reader's accesses to one chart."""
 
@@ -430,39 +439,41 @@ class VaultSessions:
 
     async def open_intact(
         self, requester: Requester, patient: str, wanted: Sequence[Readable], now_ms: int
-    ) -> dict[RecordRef, OpenedRecord]:
+    ) -> IntactRecords:
         """Do what `open` does, but leave out the records that are lost or altered, or whose correction is lost.
 
         Raise Rejected(E_SUPERSEDED) if a record has only been corrected or erased since it was listed.
         """
-        found = dict[RecordRef, OpenedRecord]()
+        found = IntactRecords()
         for access, refs in _by_access(wanted):
             try:
-                found |= await self._release_intact(requester, access, refs)
+                some = await self._release_intact(requester, access, refs)
             except Rejected as error:
                 raise self._refused(access, error) from error
-            if lacking := {*refs} - found.keys():
+            found.opened |= some.opened
+            found.damaged |= some.damaged
+            if lacking := {*refs} - some.opened.keys():
                 listed = await self.records(requester, access.custodian, (patient, access.ticket.pid), now_ms)
                 if not lacking <= {one.record.ref for one in listed}:
                     raise Rejected(Code.E_SUPERSEDED, "the chart has changed since it was listed")
         return found
 
-    async def _release_intact(
-        self, requester: Requester, access: Readable, refs: Sequence[RecordRef]
-    ) -> dict[RecordRef, OpenedRecord]:
+    async def _release_intact(self, requester: Requester, access: Readable, refs: Sequence[RecordRef]) -> IntactRecords:
+        damaged = set[RecordRef]()
         while refs:
             try:
-                return await self._release(requester, access, refs)
+                return IntactRecords(await self._release(requester, access, refs), damaged)
             except RecordMismatch as mismatch:
-                damaged = {mismatch.ref}
+                unserved: dict[RecordRef, Rejected] = {mismatch.ref: mismatch}
             except Rejected as error:
                 if not _is_about_a_record(error):
                     raise
-                damaged = await _unserved(self._source(requester, access), access.ticket, refs)
-                if not damaged:  # The validators know of a correction that the custodian's node has yet to see.
+                unserved = await _unserved(self._source(requester, access), access.ticket, refs)
+                if not unserved:  # The validators know of a correction that the custodian's node has yet to see.
                     raise
-            refs = [ref for ref in refs if ref not in damaged]
-        return {}
+            damaged.update(ref for ref, why in unserved.items() if is_damage(why))
+            refs = [ref for ref in refs if ref not in unserved]
+        return IntactRecords({}, damaged)
 
     async def _release(
         self, requester: Requester, access: Readable, refs: Sequence[RecordRef]
@@ -511,8 +522,8 @@ def _is_about_a_record(error: Rejected) -> bool:
     return is_damage(error) or error.code is Code.E_SUPERSEDED
 
 
-async def _unserved(source: Source, ticket: Ticket, refs: Sequence[RecordRef]) -> set[RecordRef]:
-    """Find the records that a vault cannot serve by halving the request, since its rejection does not name them.
+async def _unserved(source: Source, ticket: Ticket, refs: Sequence[RecordRef]) -> dict[RecordRef, Rejected]:
+    """Find the records that a vault cannot serve, and why, by halving the request: a rejection does not name them.
 
     No key is released for this. Raise what the source does for any other reason.
     """
@@ -522,10 +533,11 @@ async def _unserved(source: Source, ticket: Ticket, refs: Sequence[RecordRef]) -
     except Rejected as error:
         if not _is_about_a_record(error):
             raise
+        if len(refs) == 1:
+            return {refs[0]: error}
     else:
-        return set()
-    if not (half := len(refs) // 2):
-        return {*refs}
+        return {}
+    half = len(refs) // 2
     return await _unserved(source, ticket, refs[:half]) | await _unserved(source, ticket, refs[half:])
 
 
