@@ -16,6 +16,7 @@ from p2pledger.gateway.time_limits import RECORD_S, fail_after_limit, wait_while
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
+from p2pledger.records.vault_service import is_damage
 from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.records.wire.custodian_wire import ListChanged, ListCosigned
 from p2pledger.records.wire.links import VaultConnectionPool
@@ -76,9 +77,10 @@ class FailoverLinks(VaultConnectionPool):
             try:
                 with fail_after_limit(failover.timeout_s):
                     return await _patiently(ask_custodian, request, kind)
-            except (Unavailable, PeerFault, trio.TooSlowError):
-                failover.silent_until_s = trio.current_time() + _SKIP_CUSTODIAN_S
-                _log.warning("vault_silent", vault=address.name)
+            except (Unavailable, PeerFault, trio.TooSlowError) as error:
+                if not is_damage(error):  # A custodian that has lost one file still serves all others.
+                    failover.silent_until_s = trio.current_time() + _SKIP_CUSTODIAN_S
+                    _log.warning("vault_silent", vault=address.name)
         try:
             found = await _patiently(partial(self._ask_replica, failover, reader=reader), request, kind)
         except (Unavailable, PeerFault, Rejected) as error:
