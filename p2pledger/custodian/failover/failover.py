@@ -5,6 +5,7 @@ encrypted: validators release the keys to the reader, never to us. The custodian
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import assert_never
 
 import trio
@@ -17,9 +18,11 @@ from p2pledger.custodian.reads.chart_lists import ChartLists
 from p2pledger.custodian.reads.release_judge import ReleaseJudge
 from p2pledger.custodian.service.database import Tables
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.objects.objects import ObjectStore
 from p2pledger.records.vault_service import Judge, hand_out
 from p2pledger.records.wire.custodian_wire import (
+    ChangedReply,
     FindSharedIds,
     ListAllowed,
     ListChanged,
@@ -93,7 +96,14 @@ class FailoverReplica:
             (request.question, request.colleague) if isinstance(request, ListCosigned) else (request, None)
         )
         if isinstance(question, ListChanged):
-            return await self._lists.changed(caller.key, question, colleague)
+            return await self._changed(caller.key, question, colleague)
         if isinstance(question, ListVersions):
             return await self._lists.versions(caller.key, question, colleague)
         raise Rejected(Code.E_UNAVAILABLE, "a failover replica does not list pages")
+
+    async def _changed(self, reader: AccountKey, request: ListChanged, colleague: AccountKey | None) -> ChangedReply:
+        """List a chart, and list it again if that finds a damaged manifest, so that the stamp tells of the loss."""
+        unreadable = partial(trio.to_thread.run_sync, self.vault.unreadable_batches, [request.question.pid])
+        known = await unreadable()
+        reply = await self._lists.changed(reader, request, colleague)
+        return reply if await unreadable() == known else await self._lists.changed(reader, request, colleague)

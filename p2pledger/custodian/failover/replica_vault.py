@@ -90,6 +90,14 @@ class CopiedVault(Vault):
         """Return the hashes of the manifests that we can decrypt. A key can arrive later than its manifest."""
         return [sha256(encode(one)) for one in self.chart(pid)]
 
+    def unreadable_batches(self, pids: Collection[bytes]) -> list[bytes]:
+        """Return the batches that `chart` leaves out, although we could once decrypt their manifests.
+
+        To keep this cheap, a manifest counts as intact until a read of it fails.
+        """
+        batches = sorted(one for row in self._tables.get_many(_CHARTS, pids).values() for one in _batch_ids(row))
+        return [one for one in batches if one not in self._unlocked and self._opened(one) is None]
+
     def withheld(self) -> frozenset[str]:
         """Return the records that the custodian last told us not to serve to any reader."""
         return frozenset(self.terms().withheld)

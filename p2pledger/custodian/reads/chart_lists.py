@@ -27,6 +27,7 @@ from p2pledger.health.consent.evaluator import presented_actor, serves
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.fhir.origins import UNKNOWN
+from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
@@ -100,7 +101,7 @@ class ChartLists:
         custodian: Custodian | None = None,
         lost: LostRecords | None = None,
     ) -> None:
-        """A failover replica has no `custodian`, and does not know what it has `lost`."""
+        """A failover replica has no `custodian`, and its `vault` knows what it has `lost`."""
         self._lost = lost
         self._ledger, self._vault, self._cards, self._custodian = ledger, vault, cards, custodian
         self._listing = trio.Semaphore(LISTS_MAX)
@@ -334,7 +335,15 @@ class ChartLists:
         return [one for one, erased in lacking if not all(map(erased.has, range(one.count)))]
 
     async def _lacking(self, pids: Collection[bytes]) -> list[LostBatch]:
-        return [] if self._lost is None else await trio.to_thread.run_sync(self._lost.of, pids)
+        """Return the committed batches that these charts lack. A replica knows only those that it once had."""
+        if self._lost is not None:
+            return await trio.to_thread.run_sync(self._lost.of, pids)
+        lacking = list[LostBatch]()
+        for batch_id in await trio.to_thread.run_sync(self._vault.unreadable_batches, pids):
+            if (data := await self._ledger().current(state_keys.batch(batch_id))) is not None:
+                batch = decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX)
+                lacking.append(LostBatch(batch_id, batch.terms.n, ()))
+        return lacking
 
     async def _preview(self, judge: ReaderJudge, request: _Listing, manifests: Sequence[Manifest]) -> AccessPreview:
         safeguards = await RecordSafeguards.of(judge, request.purpose, self._custodian, self._vault, self.wholes)
