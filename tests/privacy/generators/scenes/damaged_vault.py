@@ -1,6 +1,6 @@
 """A vault's files are lost or altered and then repaired, or a failover replica stands in for its service.
 
-Seeds 0 and 3 have the replica. Seed 1 damages our vault, and seed 2 the other hospital's.
+Seeds 0 and 3 have the replica, whose files are damaged too. Seed 1 damages our vault, and seed 2 the other hospital's.
 """
 
 from dataclasses import replace
@@ -53,13 +53,17 @@ def _fill(stage: Stage, charts: dict[str, str]) -> list[Record]:
     fragile = [stage.add("Observation", chart, arrival=1, day="2020-02-02") for chart in (eva, twin, lea)]
     fragile += [stage.add("AllergyIntolerance", eva, arrival=1), replace(ordinary[fay], version=2), report]
     stage.add("Observation", fay)
-    settings = replace(stage.start.settings, fragile=tuple((one.id, one.version) for one in fragile))
-    stage.start = stage.script.state = replace(stage.start, settings=settings)
+    _make_fragile(stage, fragile)
     stage.do(steps.Relabel(ordinary[fay].name, "PSY"), steps.Join(Merge(next(stage.numbers), ida, twin)))
     stage.open_all(eva)
     stage.grant(lea, "block", OURS, ())
     stage.grant(gus, excludes=Selection("record", report.name))
     return fragile
+
+
+def _make_fragile(stage: Stage, records: list[Record]) -> None:
+    settings = replace(stage.start.settings, fragile=tuple((one.id, one.version) for one in records))
+    stage.start = stage.script.state = replace(stage.start, settings=settings)
 
 
 def _ask_about_damage(stage: Stage, damaged: Record, *, is_theirs: bool) -> None:
@@ -76,6 +80,7 @@ def _ask_about_damage(stage: Stage, damaged: Record, *, is_theirs: bool) -> None
 def _replica(random: Random, seed: int) -> Stage:
     """The replica has heard of the first choices and records, but not of those just before the outage."""
     patients = ("eva", "visit", "report", "class", "merged", "late-visit", "late-block", "late-label", "late-result")
+    patients += ("lost-file", "lost-batch")
     stage = two_hospitals(
         random,
         settings_for(random, mode="vaults", leases="none", has_replica=True, is_narrow=False),
@@ -91,6 +96,8 @@ def _replica(random: Random, seed: int) -> Stage:
     )
     for kind in ("Flag", "AllergyIntolerance"):
         stage.add(kind, there("class"))
+    fragile = [stage.add(kind, there("lost-file")) for kind in ("Observation", "AllergyIntolerance")]
+    _make_fragile(stage, [*fragile, stage.add("Observation", there("lost-batch"), arrival=1)])
 
     def hide_visit(chart: str) -> None:
         stage.grant(chart, excludes=Selection("visit", stage.all("Encounter", chart)[0].name))
@@ -114,4 +121,9 @@ def _replica(random: Random, seed: int) -> Stage:
         DOCTOR, *(replace(results(one), shape=_COUNT) for one in ("report", "late-visit")), Summary("late-result")
     )
     stage.ask(GLASS, results("eva"), results("late-result"))
+    for kind in ("altered files", "altered manifests") if seed % 4 else ("lost files", "lost batches"):
+        stage.do(Fail("other member", (kind,)), A_SECOND)
+        stage.ask(DOCTOR, results("lost-file"), results("lost-batch"), Summary("lost-file"))
+        stage.ask(DOCTOR, Export("patient", ("lost-batch",), types=("Observation",)))
+        stage.ask(GLASS, Everything("lost-file"))
     return stage

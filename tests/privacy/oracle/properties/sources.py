@@ -116,6 +116,8 @@ def _are_open(oracle: Oracle, caller: Caller, *charts: str) -> bool:
 def _is_spared(state: State, record: Record, caller: Caller) -> bool:
     """Return whether no part that this record needs is down."""
     settings, down = state.settings, state.outages
+    if down & DAMAGE and down - DAMAGE:
+        return all(_is_spared(replace(state, outages=one), record, caller) for one in (down & DAMAGE, down - DAMAGE))
     if down <= DAMAGE and down:
         damaged = [one for one in state.records if (one.id, one.version) in settings.fragile]
         is_intact = not any((one.chart, one.arrival) == (record.chart, record.arrival) for one in damaged)
@@ -129,9 +131,28 @@ def _is_spared(state: State, record: Record, caller: Caller) -> bool:
         return True
     if down == {"other member"} and settings.has_replica:
         is_copied = not any(one.chart == record.chart and one.arrival for one in state.records)
-        return is_copied and (caller.purpose == "BTG" or not any(x.chart == record.chart for x in state.consents))
+        return is_copied and _is_unrestricted(state, record, caller)
     is_found = record.site == OURS or caller.purpose == "BTG" or not settings.finds_by_identifier
     return not down or (is_found and any(SPARED_SITES.get(one) == record.site for one in down))
+
+
+def _is_unrestricted(state: State, record: Record, caller: Caller) -> bool:
+    """Return whether a replica has no reason to withhold a record in doubt."""
+    return caller.purpose == "BTG" or not any(one.chart == record.chart for one in state.consents)
+
+
+def _is_damage_untold(exchange: Exchange, record: Record) -> bool:
+    """Return whether a damaged record is missing without a word about the loss. "From a copy" is not enough."""
+    state, others = exchange.state, exchange.state.outages - DAMAGE
+    if not state.outages & DAMAGE or (record.id, record.version) not in state.settings.fragile:
+        return False
+    if others == {"other member"} and state.settings.has_replica:
+        # A replica that can list nothing of a chart cannot tell whether it is open to the reader.
+        is_listed = state.outages & _FILE_DAMAGE or any(one.chart == record.chart for one in exchange.shown)
+        is_known = bool(is_listed) and _is_unrestricted(state, record, exchange.ask.caller)
+    else:
+        is_known = not others
+    return is_known and "lost" not in _warnings(exchange)
 
 
 def _may_be_part(state: State, record: Record, damaged: list[Record]) -> bool:
@@ -154,6 +175,8 @@ def _chart(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             yield _finding("a sound source is left out", exchange, record)
         elif exchange.status == 200 and not told:
             yield _finding("a source is left out in silence", exchange, record)
+        elif exchange.status == 200 and _is_damage_untold(exchange, record):
+            yield _finding("no warning tells of the damage", exchange, record)
     if "lost or damaged" in told and any("total" in one for one in exchange.replies[-1].documents):
         yield _finding("a chart with a damaged record has a total", exchange)
     if isinstance(exchange.query, queries.Summary) and exchange.status >= 500 and state.outages & _FILE_DAMAGE:
@@ -171,6 +194,8 @@ def _export(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
             yield _finding("a sound source is left out", exchange, record)
         elif exchange.status < 400 and not _warnings(exchange):
             yield _finding("a source is left out in silence", exchange, record)
+        elif exchange.status < 400 and _is_damage_untold(exchange, record):
+            yield _finding("no warning tells of the damage", exchange, record)
 
 
 def _gaps(oracle: Oracle, exchange: Exchange) -> Iterator[str]:
