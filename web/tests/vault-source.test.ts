@@ -5,13 +5,13 @@ import { Chart } from '../src/clinical/chart.svelte'
 import { completenessOf } from '../src/clinical/completeness'
 import { row } from '../src/core/rows'
 import type { Reader } from '../src/staff/conversation'
-import { askFor } from '../src/staff/reading'
+import { type Access, askFor } from '../src/staff/reading'
 import { VaultSource } from '../src/staff/vault-source'
 
 vi.hoisted(() => vi.stubGlobal('navigator', { languages: ['en-GB'] }))
 vi.mock('../src/staff/reading', () => ({ askFor: vi.fn() }))
 vi.mock('../src/staff/places', () => ({}))
-vi.mock('../src/staff/shares', () => ({}))
+vi.mock('../src/staff/shares', () => ({ openRecords: () => [] }))
 
 test.each([
   ['today', 'laboratory', false],
@@ -47,4 +47,29 @@ test.each(['noneVisible', 'failed'])('deferred alerts keep nothing else waiting,
   })
   await chart.add(new VaultSource('City', { purpose: 'TREAT' } as Reader, '7', { need: vi.fn(), note: vi.fn() }))
   expect([meanwhile, completenessOf(chart, 'alerts').emptiness]).toEqual([[false, true], outcome])
+})
+
+test('a record that was allowed but not sent is a gap, for which a refresh makes no further access', async () => {
+  const ref = [new Uint8Array(16), 0]
+  let accesses = 0
+  vi.mocked(askFor).mockImplementation(async (_, { windows, only }) => {
+    const isListed = windows.map((one) => row(row(one)[0]).includes('allergy') || row(one)[4] === 'scan')
+    const isRequested = only?.length !== 0
+    accesses += Number(isRequested)
+    return {
+      windows: isListed.map((has) => ({ refs: has ? [ref] : [], hasMore: false, coverage: 'full' })),
+      origins: [],
+      accesses: isRequested ? [{ scope: [ref], sealed: [], denial: null } as unknown as Access] : [],
+      need: null,
+      notes: [],
+    }
+  })
+  const chart = new Chart()
+  const source = new VaultSource('City', { purpose: 'TREAT' } as Reader, '7', { need: vi.fn(), note: vi.fn() })
+  await chart.add(source)
+  await chart.refresh('asked')
+  expect(accesses).toBe(1)
+  expect(completenessOf(chart, 'allergies')).toMatchObject({ failed: ['City'], emptiness: 'failed' })
+  expect([chart.status('latest').failed, chart.status('problems').failed]).toEqual([['City'], []])
+  await expect(source.binary('scan')).rejects.toThrow('lost or damaged')
 })

@@ -62,6 +62,7 @@ from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.reader import ask_for
 from p2pledger.records.staff_access import SESSION_MS, unknown_record
 from p2pledger.records.tickets import Ticket
+from p2pledger.records.vault_service import is_damage
 from p2pledger.records.wire.connection import VaultAddress
 from p2pledger.records.wire.custodian_wire import (
     IDENTIFIER_MAX,
@@ -362,11 +363,26 @@ class _RequestInProgress:
             log.warning("reason_not_handed_over", code=error.code.name)
 
     async def _forward_records(self, ticket: Ticket) -> None:
-        """Fetch the encrypted records of an allowed access, and forward them to the browser."""
-        left = ticket.scope
+        """Fetch the encrypted records of an allowed access, and forward the intact ones to the browser.
+
+        The browser has the list, and warns of each section that lacks a record.
+        """
+        for start in range(0, len(ticket.scope), limits.RELEASE_RECORDS_MAX):
+            await self._forward_intact(ticket, ticket.scope[start : start + limits.RELEASE_RECORDS_MAX])
+
+    async def _forward_intact(self, ticket: Ticket, left: tuple[RecordRef, ...]) -> None:
+        """Forward these records. Find any damaged ones by halving the request, since a rejection does not name them."""
         while left:
-            request = FetchRecords(ticket.access_id, ticket.salt, ticket.scope, left[: limits.RELEASE_RECORDS_MAX])
-            sealed = (await self._ask_with_retry(request, RecordsReply)).records
+            request = FetchRecords(ticket.access_id, ticket.salt, ticket.scope, left)
+            try:
+                sealed = (await self._ask_with_retry(request, RecordsReply)).records
+            except (Rejected, Unavailable) as error:
+                if not is_damage(error):
+                    raise
+                if half := len(left) // 2:
+                    await self._forward_intact(ticket, left[:half])
+                    await self._forward_intact(ticket, left[half:])
+                return
             if not sealed:
                 raise Unavailable(f"{self.vault.address} returned no records")
             await self.browser.send("sealed", sealed)
@@ -378,7 +394,7 @@ class _RequestInProgress:
             try:
                 return await self.vault.ask(request, kind, self.reader)
             except Rejected as error:
-                if error.code is not Code.E_NOT_FOUND:
+                if error.code is not Code.E_NOT_FOUND or is_damage(error):
                     raise
             await trio.sleep(pause_s)
         return await self.vault.ask(request, kind, self.reader)

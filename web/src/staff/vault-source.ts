@@ -3,6 +3,7 @@
 import { OLDER_COUNT, SELECTORS, type Section, sectionsBehind } from '../clinical/sections'
 import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../clinical/source'
 import { type Value } from '../core/codec'
+import { Unavailable } from '../core/errors'
 import { type Origin } from '../core/origins'
 import { bytes, number, row } from '../core/rows'
 import { type Reader } from './conversation'
@@ -35,6 +36,8 @@ export class VaultSource implements Source {
   private readonly opened = new Map<string, SourceRecord>()
   /** The records that were allowed but could not be decrypted. Asking for them again would not help. */
   private readonly unreadable = new Set<string>()
+  /** The records that were allowed but not sent, because their files are lost or altered. */
+  private readonly damaged = new Set<string>()
   private readonly origins = new Map<string, Origin>()
   /** A vault of release 0.3.0 finds no alerts or latest values. */
   private hasPriorities = true
@@ -89,7 +92,7 @@ export class VaultSource implements Source {
     const sections = wanted.map((one) => one.section).filter((one) => this.countToRenew(one) > 0)
     const asked = sections.map((one) => windowOf(one, 0, this.countToRenew(one), true))
     const { windows } = await this.request(this.reader, asked, [])
-    const isNew = (ref: Value) => !this.opened.has(keyOf(ref)) && !this.unreadable.has(keyOf(ref))
+    const isNew = (ref: Value) => ![this.opened, this.unreadable, this.damaged].some((one) => one.has(keyOf(ref)))
     const lacking = windows.flatMap((one) => one.refs).filter(isNew)
     const reader = this.reader.purpose === 'BTG' && !mayBreakGlass ? ordinary(this.reader) : this.reader
     const accesses = lacking.length ? (await this.request(reader, asked, lacking)).accesses : []
@@ -117,6 +120,8 @@ export class VaultSource implements Source {
     const { windows, accesses } = await this.request(this.reader, [
       [['other', 'document', 'report'], ['Binary'], 0, 1, id, true],
     ])
+    if (windows[0]!.refs.some((ref) => this.damaged.has(keyOf(ref))))
+      throw new Unavailable('the file is lost or damaged')
     return windows[0]!.hasMore ? null : ((await this.open(accesses, windows[0]!.refs))[0] ?? null)
   }
 
@@ -128,6 +133,7 @@ export class VaultSource implements Source {
 
   /** Without the vault's help, alerts and latest values are complete only if the sections that have them are. */
   private mayLack(section: Section, unfinished: readonly Section[]): boolean {
+    if (section === 'latest' && this.damaged.size) return true // The vault cannot tell a damaged result's test.
     return !this.hasPriorities && sectionsBehind(section).some((one) => unfinished.includes(one))
   }
 
@@ -139,7 +145,19 @@ export class VaultSource implements Source {
       this.origins.set(recordKey(ref.batchId, ref.index), { server, name, links: new Map(links) })
     }
     answer.notes.forEach(this.listener.note)
+    this.noteDamage(
+      answer.accesses,
+      answer.windows.flatMap((one) => one.refs),
+    )
     return answer
+  }
+
+  private noteDamage(accesses: readonly Access[], listed: readonly Value[]): void {
+    const keys = new Set(listed.map(keyOf)) // A request that finds nothing has a placeholder in its scope.
+    for (const { scope, sealed } of accesses.filter((one) => !one.denial)) {
+      for (const key of scope.map(keyOf)) if (keys.has(key)) this.damaged.add(key)
+      for (const [ref] of sealed) this.damaged.delete(keyOf(ref))
+    }
   }
 
   private async open(accesses: readonly Access[], refs: readonly Value[]): Promise<SourceRecord[]> {
