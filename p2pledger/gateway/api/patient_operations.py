@@ -47,7 +47,7 @@ class PatientOperations:
             reply = with_note_warning(reply, RESTORED_NOTE) if found.may_be_replaced else reply
         else:
             reply = summary_reply(self.reads.urls, await self.reads.summary(query, patient, self.organisation))
-        has_further = await self.emergency.has_any(patient) if found.has_none else found.has_further
+        has_further = await self.emergency.could_open(query, patient) if found.has_none else found.has_further
         return with_note_warning(reply, FURTHER_NOTE) if has_further else reply
 
     async def _pix(self, authenticate: Authenticate, request: Request) -> HttpReply:

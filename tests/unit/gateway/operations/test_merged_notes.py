@@ -17,6 +17,7 @@ from p2pledger.custodian.patients.reviews import Review, ReviewRows
 from p2pledger.custodian.reads.lost_records import RESTORES
 from p2pledger.gateway.api.responses.reply import FURTHER_NOTE, RESTORED_NOTE
 from p2pledger.gateway.federation.discovery import Demographics
+from p2pledger.gateway.operations.reads import Reads
 from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.emergency import seal_summary
@@ -102,6 +103,27 @@ async def test_the_ban_of_either_identity_keeps_the_note_shut(ward: Place, name:
     ward.submit(patient, grant_consent(patient, bytes(16), (), ("TREAT",), now_ms - 1000, 2**50, btg="never")[0])
     answer = await summary(ward)
     assert (answer.status_code, "warning" in answer.headers) == (403, False)
+
+
+@pytest.mark.parametrize("banning", [None, "bea", "double"])
+async def test_a_new_duplicates_note_is_mentioned_only_if_it_could_be_opened(ward: Place, monkeypatch, banning) -> None:
+    """That the chart has opened says nothing about the note. Here she bans the glass while her chart is read."""
+    collect = Reads.summary
+
+    async def then_ban(*given):
+        collected = await collect(*given)
+        if patient := ward.people.get(banning):
+            period = ward.chain.now_ms - 1000, 2**50
+            ward.submit(patient, grant_consent(patient, bytes(16), (), ("TREAT",), *period, btg="never")[0])
+        return collected
+
+    monkeypatch.setattr(Reads, "summary", then_ban)
+    for name in ("bea", "double"):
+        ward.patient(name)
+    leave_note(ward, "double", 2)
+    ward.behind.put(person("bea", link=[link("replaces", "double")]))
+    answer = await summary(ward, "bea")
+    assert (answer.json()["type"], FURTHER_NOTE in answer.headers.get("warning", "")) == ("document", banning is None)
 
 
 @pytest.mark.parametrize("how", ["by the patient", "link removed", "under review"])
