@@ -27,6 +27,7 @@ from p2pledger.engine.events import (
 from p2pledger.engine.lines.view import LinesMissing
 from p2pledger.engine.messages import Relay, parse_message
 from p2pledger.engine.retention import Retention
+from p2pledger.execution.execute import NOT_INDEXED
 from p2pledger.execution.keys import account_number
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
@@ -475,10 +476,14 @@ class World:
         self._check_alarms(node, effect)
         requests = self._record_block(node, effect.height, effect.receipts)
         state = node.engine.executor.state
+        successes = {one.sender: index for index, one in enumerate(requests) if one is not None and one.is_ok}
         without_account = [
             index
             for index, request in enumerate(requests)
-            if request is not None and not request.is_ok and account_number(request.sender, state) is None
+            if request is not None and not request.is_ok
+            if account_number(request.sender, state) is None
+            # Or the sender has registered later in this block. A later success alone does not show that.
+            or (effect.keys[index] == NOT_INDEXED and index < successes.get(request.sender, 0))
         ]
         receipts = [encode(executed) for executed in effect.receipts]
         self.observer.executed(node.index, effect.height, effect.root, receipts, without_account)

@@ -508,7 +508,7 @@ class Observer:
     ) -> None:
         """Check a node's result for a durable block: its effects root, and each receipt with its events.
 
-        `without_account` holds the indexes of the receipts whose senders have no account in the node's state.
+        `without_account` holds the indexes of the receipts whose senders had no account yet.
         """
         life = self._nodes.get(node)
         if life is None:

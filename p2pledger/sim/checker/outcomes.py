@@ -43,8 +43,6 @@ class _Sender:
     highest: int = 0
     is_known: bool = False
     """Whether the account certainly exists. Until it does, a failed transaction consumes no nonce."""
-    first_success: tuple[int, int] = (0, 0)
-    """The position of the receipt that first showed that the sender has an account, if one did."""
 
 
 class Outcomes:
@@ -84,7 +82,7 @@ class Outcomes:
         self.executed: dict[bytes, tuple[int, int]] = {}
         """The position of each transaction that has a receipt: the later one, if the first used no nonce."""
         self._without_account: set[tuple[int, int]] = set()
-        """The positions of the receipts whose sender had no account in a node's state after the block."""
+        """The positions of the receipts whose sender had no account yet, according to a node."""
         self.duties: list[bytes] = []
         """The successful operations of validators' nodes that have not been checked yet."""
         self.told: list[tuple[Header, list[tuple[Transaction, Receipt]]]] = []
@@ -103,7 +101,7 @@ class Outcomes:
         self._submitted.add(transaction.id)
 
     def lack_accounts(self, height: int, indexes: Iterable[int]) -> None:
-        """Record the receipts of a new height whose senders still have no account after the block."""
+        """Record the receipts of a new height whose senders had no account yet."""
         if height not in self._by_height:
             self._without_account.update((height, index) for index in indexes)
 
@@ -227,8 +225,6 @@ class Outcomes:
         sender = self._senders.setdefault(transaction.sender, _Sender())
         used = self._used.get(place)
         here = (receipt.height, receipt.index)
-        if receipt.code == OK and not sender.is_known:
-            sender.first_success = here
         if receipt.code == OK or sender.is_known:  # The chain itself shows that there is an account.
             self._without_account.discard(here)
         if receipt.code == E_NONCE:
@@ -248,9 +244,7 @@ class Outcomes:
             self.duties.append(transaction.operations)
         # A sender without an account has no nonces to use, so its failed transaction may be ordered again.
         earlier = self.executed.get(transaction.id, here)
-        registered = sender.first_success  # It may have opened the account later in the block of that failure.
-        lacked_account = earlier in self._without_account or (earlier[0] == registered[0] and earlier < registered)
-        if earlier != here and not lacked_account and transaction.id in self.answered:
+        if earlier != here and earlier not in self._without_account and transaction.id in self.answered:
             raise InvariantBroken(f"9, I5: answered transaction {transaction.id.hex()[:8]} is present twice")
         self.executed[transaction.id] = here
 

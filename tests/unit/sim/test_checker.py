@@ -535,22 +535,31 @@ def a_failure_is_repeated_by_a_sender_that_may_have_an_account(is_forged: bool) 
     _fails_and_is_ordered_again(history, _signed_by_a_stranger(history, 1), Code.E_STATE, not is_forged)
 
 
-@breaks("5, I2: transaction .* was executed twice")
-def a_failure_is_repeated_that_came_after_the_senders_registration(is_forged: bool) -> None:
+def _fails_beside_a_first_success(*, is_failure_first: bool, lacks_account: bool) -> None:
     history = History()
     failure, registration = _signed_by_a_stranger(history, 1), _signed_by_a_stranger(history, 2)
-    order = (registration, failure) if is_forged else (failure, registration)
+    order = (failure, registration) if is_failure_first else (registration, failure)
     for transaction in order:
         history.observer.submitted(transaction.data)
     first = history.block_of(*order)
     history.commits(first)
     codes = {failure.id: Code.E_STATE, registration.id: Code.OK}
     receipts = [history.receipt(first, one, at, code=codes[one.id]) for at, one in enumerate(order)]
-    history.executes(0, first, receipts)
+    history.observer.executed(0, first.height, EMPTY_ROOT, receipts, [order.index(failure)] if lacks_account else [])
     history.observer.answered(0, failure.id, receipts[order.index(failure)])
     second = history.block_of(failure, parent=first)
     history.commits(second)
     history.executes(0, second, [history.receipt(second, failure, code=Code.E_STATE)])
+
+
+@breaks("5, I2: transaction .* was executed twice")
+def a_failure_is_repeated_that_came_after_the_senders_registration(is_forged: bool) -> None:
+    _fails_beside_a_first_success(is_failure_first=not is_forged, lacks_account=True)
+
+
+@breaks("9, I5: answered transaction .* is present twice")
+def a_failure_is_repeated_by_a_sender_whose_account_somebody_else_had_opened(is_forged: bool) -> None:
+    _fails_beside_a_first_success(is_failure_first=True, lacks_account=not is_forged)
 
 
 @breaks("9, I5: answered transaction .* is present twice")
