@@ -22,7 +22,7 @@ from p2pledger.custodian.reads.reader_judge import ReaderJudge
 from p2pledger.custodian.reads.record_safeguards import RecordSafeguards
 from p2pledger.health import state_keys
 from p2pledger.health.consent import proxies
-from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.consent.contracts import AccessRequest, Consent
 from p2pledger.health.consent.evaluator import presented_actor, serves
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
 from p2pledger.health.consent.purposes import Purpose
@@ -170,8 +170,7 @@ class ChartLists:
 
     async def _with_refusal(self, reply: ChangedReply, judge: ReaderJudge, request: ListAllowed) -> ChangedReply:
         """Add to an empty list what the reader needs in order to log the refusal."""
-        pid = judge.held.pid
-        refusal = unsigned_request(_terms(request), unknown_record(pid, pid), RequestVariant(None))
+        refusal = _for_unknown_record(request)
         card = await self._refusing_card(judge, request)
         return structs.replace(reply, refusing_card=card, is_restricted_here=judge.is_restricted_here(refusal))
 
@@ -309,8 +308,10 @@ class ChartLists:
 
     async def _permits_a_part(self, judge: ReaderJudge, request: ListAllowed) -> bool:
         """Return whether the reader could see any record, in a chart that no merge has closed."""
-        if self._custodian is None or (judge.held.merged and judge.is_closed_by_merge(request.purpose)):
+        if judge.held.merged and judge.is_closed_by_merge(request.purpose):
             return False
+        if self._custodian is None:  # A replica cannot name any class, but the glass opens all records or none.
+            return request.purpose == "BTG" and not (await judge.decide([_for_unknown_record(request)]))[0].code
         return await self._coverage(self._custodian, judge, request).permits_a_part(judge)
 
     async def _is_open(self, judge: ReaderJudge, request: ListAllowed) -> bool:
@@ -531,6 +532,10 @@ def _limits_classes(consents: Sequence[Consent], purpose: Purpose) -> bool:
 
 def _terms(request: _Listing) -> RequestTerms:
     return RequestTerms(request.organisation, request.purpose, NOT_AFTER_MS)
+
+
+def _for_unknown_record(request: ListAllowed) -> AccessRequest:
+    return unsigned_request(_terms(request), unknown_record(request.pid, request.pid), RequestVariant(None))
 
 
 def _allowed_part(part: RecordGroup, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:

@@ -102,3 +102,19 @@ def test_a_lost_batch_does_not_reveal_a_closed_chart():
     block = Grant(Consent(1, "ann-there", "block", _DOCTOR.subject, ()))
     (answer,) = _answers(block, *_failover("altered manifests"), _SEARCH)
     assert not answer.shown and "lost" not in answer.text
+
+
+def _unlisted_chart(*consents):
+    """Return the answers to an emergency, while the replica can read no manifest of the chart."""
+    asks = (Ask(replace(_DOCTOR, purpose="BTG"), one) for one in (_SEARCH.query, Summary("ann")))
+    return _answers(*consents, *_failover("altered manifests"), *asks, fragile=(_RESULT, _INTACT))
+
+
+def test_an_emergency_is_told_of_a_chart_of_which_the_replica_can_list_nothing():
+    for answer in _unlisted_chart():
+        assert _INTACT not in answer.shown and "has lost records" in answer.text
+
+
+def test_a_chart_that_the_replica_cannot_list_stays_concealed_if_she_has_banned_the_glass():
+    for answer in _unlisted_chart(Grant(Consent(1, "ann-there", forbids_glass=True))):
+        assert "lost" not in answer.text
