@@ -39,6 +39,7 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
+from p2pledger.records.vault_service import is_damage
 from p2pledger.records.wire.summary_wire import Coverage
 from p2pledger.service.http.client import RESPONSE_BYTES_MAX
 from p2pledger.service.http.portal_wire import (
@@ -188,7 +189,7 @@ class ChartLookup:
                 if call.purpose == "BTG" and await self.requests.notes.has(other):
                     place.duplicates_with_notes.append(other.hex())
         if covers_any(place.coverage):
-            place.number, place.patient = await self._number(pid), await self._describe(call, pid)
+            place.number, place.patient = await self._number(pid), await self._describe(call, pid) or None
         try:
             with trio.fail_after(_GATEWAY_S):
                 return await self._with_gateway(person, call, patient, replace(place))
@@ -321,12 +322,21 @@ class ChartLookup:
         Only the gateway knows the labels on a FHIR server, so outside an emergency it is left to name its patients.
         """
         directory = self.requests.employer.directory
-        if (found := await self.names.describe(pid)) is not None or await self.names.has_resource(pid):
+        if (found := await self._in_vault(pid)) is not None or await self.names.has_resource(pid):
             return found
         on_servers = await trio.to_thread.run_sync(directory.fhir_ids, pid)
         if on_servers and call.purpose != "BTG":
             return None
         return await trio.to_thread.run_sync(directory.registered, pid) or None
+
+    async def _in_vault(self, pid: bytes, wanted: frozenset[str] = frozenset()) -> dict[str, Any] | None:
+        """Describe a patient from the vault. If her record is damaged, the result is empty: her chart must open."""
+        try:
+            return await self.names.describe(pid, wanted)
+        except Rejected as error:
+            if not is_damage(error):
+                raise
+            return {}
 
     async def _number(self, pid: bytes) -> str | None:
         return await trio.to_thread.run_sync(self.requests.employer.directory.number, pid)
@@ -343,8 +353,9 @@ class ChartLookup:
             if len(matches) == MATCHES_MAX:
                 return {"matches": matches, "isComplete": False}
             if covers_any(await self.query(call).of(pid)):
-                patient = await (self._describe(call, pid) if pid in registered else self.names.describe(pid, wanted))
+                patient = await (self._describe(call, pid) if pid in registered else self._in_vault(pid, wanted))
                 matches += [await self._match(pid, patient)] if patient else []
+                is_all &= patient != {}  # Her damaged record may have had this name.
         return {"matches": matches, "isComplete": is_all and candidates.is_complete and len(pids) <= _CANDIDATES_MAX}
 
     async def _name_of(self, organisation: bytes) -> str:

@@ -20,10 +20,11 @@ from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.network.authentication import hello_statement
 from p2pledger.portal.staff import record_requests, search_log
-from p2pledger.portal.staff.patient_names import identifies, search_words
+from p2pledger.portal.staff.patient_names import PatientNames, identifies, search_words
 from p2pledger.portal.staff.routes import ChartNetwork, staff_routes
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import StoreError
+from p2pledger.records.objects.objects import missing
 from p2pledger.wallet.consents import grant_consent
 from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.portal.test_meeting_patients import call
@@ -117,6 +118,18 @@ async def test_her_ban_looks_like_an_unknown_number_and_every_search_is_logged(t
         monkeypatch.setattr(record_requests, "console_key", lambda _: ann.signing)  # The hospital now refuses us.
         assert (await doctor.find_stranger("758"))[0] == "failed"
         assert (await doctor.logged())[-1] == (f"758 {BORN}", 0)
+
+
+@pytest.mark.slow
+async def test_a_chart_whose_patient_record_is_lost_opens_by_its_number(tmp_path: Path, monkeypatch) -> None:
+    async def describe(*_: Any) -> None:
+        raise missing(bytes(32))
+
+    async with doctor_in(tmp_path, monkeypatch) as doctor:
+        monkeypatch.setattr(PatientNames, "describe", describe)
+        found = (await doctor.find("756")).json()["exact"]
+        assert (found["pid"], found["patient"]) == (doctor.consoles.place.people["ann"].did.hex(), None)
+        assert (await doctor.find(f"Ott {BORN}")).json().items() >= {"matches": [], "isComplete": False}.items()
 
 
 @pytest.mark.slow
