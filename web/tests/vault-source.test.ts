@@ -3,6 +3,7 @@
 import { expect, test, vi } from 'vitest'
 import { Chart } from '../src/clinical/chart.svelte'
 import { completenessOf } from '../src/clinical/completeness'
+import { Explained } from '../src/core/errors'
 import { row } from '../src/core/rows'
 import type { Reader } from '../src/staff/conversation'
 import { type Access, askFor } from '../src/staff/reading'
@@ -71,5 +72,29 @@ test('a record that was allowed but not sent is a gap, for which a refresh makes
   expect(accesses).toBe(1)
   expect(completenessOf(chart, 'allergies')).toMatchObject({ failed: ['City'], emptiness: 'failed' })
   expect([chart.status('latest').failed, chart.status('problems').failed]).toEqual([['City'], []])
-  await expect(source.binary('scan')).rejects.toThrow('lost or damaged')
+  await expect(source.binary('scan')).rejects.toStrictEqual(
+    new Explained('Incomplete: records from City could not be loaded.'),
+  )
+})
+
+test.each([
+  ['a product', ['Medication'], [[], ['City']]],
+  ['a record that may be an old letter', ['alert'], [['City'], ['City']]],
+  ['a recent result', ['alert', 'laboratory'], [[], []]],
+])('allergies and medicines warn if %s is damaged only where it may belong to them', async (_, listedIn, failed) => {
+  const ref = [new Uint8Array(16), 0]
+  vi.mocked(askFor).mockImplementation(async (_, { windows }) => ({
+    windows: windows.map((one) => {
+      const names = [...row(row(one)[0]), ...row(row(one)[1])]
+      const refs = listedIn.some((name) => names.includes(name)) ? [ref] : []
+      return { refs, hasMore: names.includes('document'), coverage: 'full' }
+    }),
+    origins: [],
+    accesses: [{ scope: [ref], sealed: [], denial: null } as unknown as Access],
+    need: null,
+    notes: [],
+  }))
+  const chart = new Chart()
+  await chart.add(new VaultSource('City', { purpose: 'TREAT' } as Reader, '7', { need: vi.fn(), note: vi.fn() }))
+  expect([completenessOf(chart, 'allergies').failed, completenessOf(chart, 'medicines').failed]).toEqual(failed)
 })

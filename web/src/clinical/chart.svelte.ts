@@ -9,7 +9,7 @@ import { RecordIndex, refersToProduct } from './references'
 import { OLDER_COUNT, SECTIONS, SELECTORS, type Section, homeOf } from './sections'
 import { type Coverage, type Page, type Source, type SourceRecord, type Wanted } from './source'
 
-interface Progress { state: 'idle' | 'loading' | 'failed'; coverage?: Coverage; hasMore: boolean; hasGaps?: boolean; missing?: readonly string[]; hasUnopened?: boolean }
+interface Progress { state: 'idle' | 'loading' | 'failed'; coverage?: Coverage; hasMore: boolean; hasGaps?: boolean; missing?: readonly string[]; hasUnopened?: boolean; mayLackOlderLetters?: boolean }
 
 /** `watch` is the periodic check. `asked` is the reader's button, which in an emergency continues the emergency access. */
 export type RefreshKind = 'watch' | 'asked'
@@ -158,7 +158,7 @@ class Feed {
     await this.readDocuments()
   }
 
-  private add({ section, records, coverage, hasMore, hasGaps, isDeferred, missing = [] }: Page): void {
+  private add({ section, records, coverage, hasMore, hasGaps, isDeferred, mayLackOlderLetters, missing = [] }: Page): void {
     const known = new Set(this.entries.map((one) => one.record.key))
     const added = records.filter(({ key }) => !known.has(key) && known.add(key)).map((record): Loaded => {
       const resource = resourceOf(record)
@@ -168,7 +168,7 @@ class Feed {
     const products = new RecordIndex([...this.entries, ...added].filter(isProduct))
     const isOutdated = added.some(isProduct) ? refersToProduct : () => false
     this.entries = [...this.entries.map((one) => (isOutdated(one) ? entryOf(one, products) : one)), ...added.map((one) => entryOf(one, products))]
-    this.update(section, { state: isDeferred ? 'loading' : 'idle', coverage, hasMore, hasGaps: hasGaps || this.progress[section].hasGaps, missing: [...(this.progress[section].missing ?? []), ...missing] })
+    this.update(section, { state: isDeferred ? 'loading' : 'idle', coverage, hasMore, mayLackOlderLetters: mayLackOlderLetters || this.progress[section].mayLackOlderLetters, hasGaps: hasGaps || this.progress[section].hasGaps, missing: [...(this.progress[section].missing ?? []), ...missing] })
   }
 
   private update(section: Section, change: Partial<Progress>): void {
@@ -311,7 +311,8 @@ export class Chart {
   status(section: Section): SectionStatus {
     const all = this.feeds.map((feed) => ({ ...feed.progress[section], name: feed.source.name }))
     const broken = all.filter((one) => one.state === 'failed' || one.hasGaps || one.hasUnopened).map((one) => one.name)
-    const failed = [...new Set([...broken, ...all.flatMap((one) => one.missing ?? []), ...this.unreached])]
+    const lackingLetters = this.feeds.filter(({ progress }) => section === 'letters' && progress.letters.hasMore && progress.alerts.mayLackOlderLetters)
+    const failed = [...new Set([...broken, ...lackingLetters.map((one) => one.source.name), ...all.flatMap((one) => one.missing ?? []), ...this.unreached])]
     const isLoading = (!all.length && !this.lacksSources) || this.pending.length > 0 || all.some((one) => one.state === 'loading')
     const hasMore = all.some((one) => one.hasMore && one.state === 'idle')
     const unloaded = this.feeds.filter((feed) => feed.progress[section].hasMore && feed.progress[section].state === 'idle' && !SELECTORS[section].priority && !feed.entries.some((one) => one.section === section)).map((feed) => feed.source.name)

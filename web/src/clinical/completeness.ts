@@ -19,7 +19,8 @@ const WITH_ALERTS: Section[] = ['alerts', 'problems', 'medicines', 'latest']
 function withDocuments(chart: Chart, section: Section): Completeness {
   const [own, letters] = [chart.status(section), chart.status('letters')]
   const isLoading = own.isLoading || letters.isLoading || chart.isReadingDocuments
-  const failed = [...new Set([...own.failed, ...letters.failed])]
+  const lackingProducts = section === 'medicines' ? chart.status('drugs').failed : [] // They name what is prescribed.
+  const failed = [...new Set([...own.failed, ...letters.failed, ...lackingProducts])]
   const mayBeElsewhere = letters.emptiness !== 'noneRecorded' || chart.quotations(section).length > 0
   const reasons = [
     own.emptiness,

@@ -27,6 +27,8 @@ export interface Page {
   hasMore: boolean
   /** Whether records that the reader may see are missing, for example because a server failed. */
   hasGaps?: boolean
+  /** Set on the alerts if they lack a record that may be an old letter which the summary would quote. */
+  mayLackOlderLetters?: boolean
   /** Whether another page of this section follows in the same load. */
   isDeferred?: boolean
   /** The other hospitals that the source has asked in vain. */

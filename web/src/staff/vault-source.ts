@@ -2,14 +2,15 @@
 
 import { OLDER_COUNT, SELECTORS, type Section, sectionsBehind } from '../clinical/sections'
 import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../clinical/source'
+import { clinicalWords } from '../clinical/words'
 import { type Value } from '../core/codec'
-import { Unavailable } from '../core/errors'
+import { Explained } from '../core/errors'
 import { type Origin } from '../core/origins'
 import { bytes, number, row } from '../core/rows'
 import { type Reader } from './conversation'
 import { type EmergencyNote } from './emergency-notes'
 import { ordinary } from './places'
-import { type Access, askFor } from './reading'
+import { type Access, type WindowContent, askFor } from './reading'
 import { Declined } from './server'
 import { openRecords } from './shares'
 import { told } from './words'
@@ -38,6 +39,8 @@ export class VaultSource implements Source {
   private readonly unreadable = new Set<string>()
   /** The records that were allowed but not sent, because their files are lost or altered. */
   private readonly damaged = new Set<string>()
+  /** Those of them that were listed in their own sections, and not only as possible alerts or latest values. */
+  private readonly placed = new Set<string>()
   private readonly origins = new Map<string, Origin>()
   /** A vault of release 0.3.0 finds no alerts or latest values. */
   private hasPriorities = true
@@ -62,6 +65,10 @@ export class VaultSource implements Source {
       (one, at) => !one.refs.length && (one.coverage === 'none' || SELECTORS[wanted[at]!.section].priority),
     )
     if (denial && isClosed && !this.progress.size) throw new Declined(403, told.charts.refused(denial))
+    this.place(
+      wanted.map((one) => one.section),
+      windows,
+    )
     const unfinished = wanted.map((one) => one.section).filter((_, at) => windows[at]!.hasMore)
     const isShort = (at: number) => windows[at]!.hasMore && windows[at]!.refs.length < wanted[at]!.count
     const priorities = wanted.filter((one) => SELECTORS[one.section].priority)
@@ -78,6 +85,7 @@ export class VaultSource implements Source {
         coverage,
         hasMore,
         isDeferred,
+        mayLackOlderLetters: this.hasUnplacedDamage(section, refs),
         hasGaps: records.length < refs.length || this.mayLack(section, unfinished),
       }
     }
@@ -96,6 +104,7 @@ export class VaultSource implements Source {
     const lacking = windows.flatMap((one) => one.refs).filter(isNew)
     const reader = this.reader.purpose === 'BTG' && !mayBreakGlass ? ordinary(this.reader) : this.reader
     const accesses = lacking.length ? (await this.request(reader, asked, lacking)).accesses : []
+    this.place(sections, windows)
     const skipped = [...this.progress].filter(([one, { hasMore }]) => hasMore && !sections.includes(one))
     const unfinished = [...sections.filter((_, at) => windows[at]!.hasMore), ...skipped.map(([one]) => one)]
     for (const [at, section] of sections.entries()) {
@@ -110,6 +119,7 @@ export class VaultSource implements Source {
           records,
           coverage,
           hasMore,
+          mayLackOlderLetters: this.hasUnplacedDamage(section, refs),
           hasGaps: records.length < refs.length || this.mayLack(section, unfinished),
         }
       }
@@ -121,7 +131,7 @@ export class VaultSource implements Source {
       [['other', 'document', 'report'], ['Binary'], 0, 1, id, true],
     ])
     if (windows[0]!.refs.some((ref) => this.damaged.has(keyOf(ref))))
-      throw new Unavailable('the file is lost or damaged')
+      throw new Explained(clinicalWords.missing(this.name))
     return windows[0]!.hasMore ? null : ((await this.open(accesses, windows[0]!.refs))[0] ?? null)
   }
 
@@ -135,6 +145,16 @@ export class VaultSource implements Source {
   private mayLack(section: Section, unfinished: readonly Section[]): boolean {
     if (section === 'latest' && this.damaged.size) return true // The vault cannot tell a damaged result's test.
     return !this.hasPriorities && sectionsBehind(section).some((one) => unfinished.includes(one))
+  }
+
+  private place(sections: readonly Section[], windows: readonly WindowContent[]): void {
+    const refs = sections.flatMap((one, at) => (SELECTORS[one].priority ? [] : windows[at]!.refs))
+    for (const key of refs.map(keyOf)) if (this.damaged.has(key)) this.placed.add(key)
+  }
+
+  /** A vault lists with the alerts the old letters that the summary quotes, and any record that it cannot read. */
+  private hasUnplacedDamage(section: Section, refs: readonly Value[]): boolean {
+    return section === 'alerts' && refs.map(keyOf).some((key) => this.damaged.has(key) && !this.placed.has(key))
   }
 
   private async request(reader: Reader, windows: Value[], only?: Value[]) {
