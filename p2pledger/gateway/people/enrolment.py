@@ -299,6 +299,14 @@ class UpstreamPatients:
         # A server that ignores case, or redirects, must not give one patient a second identity without her consents.
         return item if item.resource_type == "Patient" and item.resource.get("id") == patient else None
 
+    async def is_absent(self, patient: str) -> bool:
+        """Return whether the server says that it has no such Patient. Unlike in `read`, a refusal does not count."""
+        try:
+            await self.upstream.read("Patient", patient if is_fhir_id(patient) else _NOBODY)
+        except RequestError as failure:
+            return failure.fault is NOT_FOUND
+        return False
+
     async def _with_linking(self, patient: str) -> list[DetailedEntry]:
         """Return a Patient, and then the others that link to it, since servers often put a link on one side only."""
         statement, name = await self.upstream.capabilities(), patient if is_fhir_id(patient) else _NOBODY

@@ -124,24 +124,32 @@ class MemberDirectory:
         try:
             return await enrolment.enrol_in_emergency(patient)
         except RequestError as failure:
-            if not is_outage(failure) or (pid := await self._enrol_without_search(enrolment, patient)) is None:
+            if not is_outage(failure):
                 raise
-            return pid
+            return await self._enrol_without_search(enrolment, patient, failure)
 
-    async def _enrol_without_search(self, enrolment: UpstreamPatients, patient: str) -> bytes | None:
+    async def _enrol_without_search(
+        self, enrolment: UpstreamPatients, patient: str, failure: RequestError
+    ) -> bytes | None:
         """Enrol an emergency's patient by her own Patient, after the search for her duplicates has failed.
 
-        Return None if there is no such Patient, or any sign of a duplicate, who may have forbidden emergency access.
+        Return None if there is no such Patient. Raise the search's failure if her Patient is refused, or at any sign of
+        a duplicate, who may have forbidden emergency access.
         """
+        if patient in self._suspected:
+            raise failure
         with responses_within(time_left_s() / 4):
-            item = None if patient in self._suspected else await enrolment.read(patient)
-            if item is None:
+            if (item := await enrolment.read(patient)) is None:
+                if enrolment.seen or not await enrolment.is_absent(patient):
+                    raise failure
                 return None
             entry = entry_of(item, enrolment.upstream.base)
             if merge_links(item) or await enrolment.suspects_new_link([patient], entry.identifiers):
                 self._suspected.add(patient)
-                return None
-        return await enrolment.enrol_alone_in_emergency(entry)
+                raise failure
+        if (pid := await enrolment.enrol_alone_in_emergency(entry)) is None:
+            raise failure
+        return pid
 
     async def merged(self, patient: str, replies: Replies | None = None) -> tuple[str, ...]:
         """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
@@ -169,8 +177,10 @@ class MemberDirectory:
             with responses_within(time_left_s() / 2):
                 enrolled = await enrolment.enrol_for_read(patient)
         except RequestError as failure:
-            if not is_outage(failure) or (pid := pid or await self._enrol_without_search(enrolment, patient)) is None:
+            if not is_outage(failure):
                 raise
+            if (pid := pid or await self._enrol_without_search(enrolment, patient, failure)) is None:
+                return (), []
             merged = await self._recorded_merges(pid)
             names = [x for one in (pid, *merged) for x in await self.custodian.identifiers(PID_SYSTEM, one.hex())]
             others = tuple(merged.values())

@@ -135,3 +135,17 @@ async def test_a_patient_that_appears_during_an_emergency_does_not_get_the_ident
         answers["Patient/jones"] = not_found_once
         assert (await clinic.in_emergency("Observation/pulse-jones")).status_code == 200
         assert not answers and clinic.pid("jones") != smith
+
+
+@pytest.mark.parametrize("failure", [incomplete(), Response(status_code=500)], ids=["in part", "wholly"])
+async def test_a_mistyped_id_in_an_emergency_is_refused_as_usual_while_searches_for_patients_fail(
+    tmp_path, monkeypatch, answers, failure
+):
+    """Status 502 would tell the doctor to wait, and not to check the id."""
+    async with hospital_in(tmp_path, monkeypatch) as clinic:
+        serve(clinic, {"type": "Patient", "searchParam": [{"name": "link"}]}, {"type": "Observation"})
+        answers["Patient"] = failure
+        paths = "Patient/typo/$summary", "Patient/typo/$everything", "Observation?patient=typo"
+        assert [(await clinic.in_emergency(one)).status_code for one in paths] == [404, 403, 403]
+        answers["Patient/typo"] = FORBIDDEN  # This does not say that there is no such patient.
+        assert [(await clinic.in_emergency(one)).status_code for one in paths] == [502] * 3
