@@ -149,10 +149,11 @@ class _Job:
     _patients: dict[str, None] = field(default_factory=dict)
     """The patients whose charts are written or waiting, in the order of the request."""
     _has_closed_duplicate: bool = False
+    _has_chart_records: bool = False
     _transaction_ms: int = 0
 
     async def run(self) -> None:
-        """Write the export. Raises RequestError if no chart could be read."""
+        """Write the export. Raises RequestError if no chart could be read, or if an outage has left it empty."""
         order, self._transaction_ms = self.order, int(self.now_s() * 1000)
         # A few named patients are quickly requested again, but a cohort takes long, so it waits for an outage to end.
         retried = (429, 502, 503) if order.is_for_cohort else (429,)
@@ -166,9 +167,10 @@ class _Job:
             for _ in range(_CHARTS_AT_ONCE):
                 nursery.start_soon(self._write_charts, task, cohort, waiting)
         failures = [(one, self._failures[one]) for one in self._patients if one in self._failures]
-        if not self.charts_written:
-            # One patient's refusal must not hide that another's chart is worth asking for again.
-            raise RequestError(max((fault for _, fault in failures), key=_is_temporary, default=_NOBODY))
+        # One patient's refusal or empty chart must not hide that another's chart is worth asking for again.
+        worst = max((fault for _, fault in failures), key=_is_temporary, default=_NOBODY)
+        if not self.charts_written or (_is_temporary(worst) and not self._has_chart_records):
+            raise RequestError(worst)
         await self.output.add(NO_PATIENT, [ExportLine(OUTCOMES, _outcome(*one)) for one in failures])
         await self.output.add(NO_PATIENT, _warning_lines(_IGNORED if order.criteria.has_ignored else []))
         await self.output.add(NO_PATIENT, _warning_lines(_CLOSED_DUPLICATE if self._has_closed_duplicate else []))
@@ -183,6 +185,7 @@ class _Job:
         await self.output.add(
             patient, [line for one in (*released.matches, *released.included) for line in _lines(one)]
         )
+        self._has_chart_records |= patient != NO_PATIENT and bool(released.matches)
 
     def _note_search_time(self, time_ms: int) -> None:
         """Move `transactionTime` back if the upstream server's clock is behind ours, so that `_since` loses nothing."""

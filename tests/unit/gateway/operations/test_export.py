@@ -155,6 +155,22 @@ async def test_without_a_quorum_an_open_chart_with_nothing_to_show_does_not_fini
 
 
 @pytest.mark.slow
+async def test_an_empty_chart_does_not_finish_an_export_whose_other_charts_have_met_an_outage(place: Place) -> None:
+    """Ben's empty result needs no quorum, because an equal one has just been logged."""
+    place.patient("ann", observation("pulse"))
+    place.patient("ben", observation("weight"))
+    place.consent("ann")
+    conditions = place.organisation.custodian.handle(place.people["ben"].did, "class", "Condition")
+    place.consent("ben", scope=Scope(labels=(), classes=(conditions,)))
+    members = [{"entity": {"reference": f"Patient/{one}"}} for one in ("ben", "ann")]
+    place.behind.put({"resourceType": "Group", "id": "ward", "type": "person", "actual": True, "member": members})
+    path = "Group/ward/$export?_type=Observation"
+    assert (await finished(place, await place.get(path))).status_code == 200
+    place.node.is_stuck = True
+    assert (await finished(place, await place.get(path))).status_code == 503
+
+
+@pytest.mark.slow
 async def test_an_export_can_be_deleted(place: Place) -> None:
     place.patient("ann", observation("pulse"))
     place.consent("ann")
