@@ -45,3 +45,8 @@ async def test_the_first_day_with_a_thousand_patients(
         assert [one.status_code for one in twice] == [201, 200]
         assert (await hospital.send("PUT", "Patient/chosen", person("chosen"))).status_code == 201
         assert hospital.status("chosen").is_unclaimed
+
+        # Only HAPI's search shows this link to the survivor, and its answer must not count as partly failed.
+        await store([person("enrolled-997", link=[link("replaced-by", "enrolled-999")]), peer_activity("enrolled-997")])
+        merged = await hospital.in_emergency("Observation?patient=enrolled-998")
+        assert (sorted(ids(merged)), merged.json()["total"]) == (["pulse-enrolled-997", "pulse-enrolled-999"], 2)
