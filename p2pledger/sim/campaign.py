@@ -233,14 +233,21 @@ def _propose_change(world: World, wanted: list[Members], round_: int) -> None:
 
 
 def _end_epoch(world: World) -> None:
-    """Wait for a pending epoch change. Submit nothing, because a client might pick a node that is leaving."""
+    """Wait for a pending epoch change. Submit nothing, because a client might pick a node that is leaving.
+
+    Liars get the same time, but need not follow: a silent one cannot ask for a block that it has missed.
+    """
     limit = world.now + 2 * healed_bound_ms(world)
-    while any(node.engine is not None and node.engine.executor.next_charter is not None for node in world.nodes):
-        if world.now > limit:
+    while pending := [one for one in world.nodes if one.engine and one.engine.executor.next_charter is not None]:
+        if world.now <= limit:
+            world.run_until(world.now + 100)
+        elif behind := [one.index for one in pending if one.adversary is None]:
             raise InvariantBroken(
-                f"P17: the pending epoch change did not complete after healing; heights {world.heights()}"
+                f"P17: the pending epoch change did not complete after healing at nodes {behind}; "
+                f"heights {world.heights()}"
             )
-        world.run_until(world.now + 100)
+        else:
+            return
 
 
 def _probe(world: World, index: int, choices: Iterator[Choices] | None) -> TransactionId | None:

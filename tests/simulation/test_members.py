@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from p2pledger.chain.genesis import Parameters
-from p2pledger.sim import members
+from p2pledger.sim import InvariantBroken, Kind, members, run_plan
 from p2pledger.sim.plan import Plan, draw
 from p2pledger.sim.world import World
 from tests.generated.ledger_parts.membership import CAMPAIGN, NODES, run_seed
@@ -22,6 +22,26 @@ def test_members_come_and_go() -> None:
     for seed in CAMPAIGN:
         reached.update(run_seed(seed, NODES).reached)
     assert [name for name in SITUATIONS if not reached[name]] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_liar", [True, False])
+def test_only_a_liar_may_stay_in_an_epoch_that_has_ended(is_liar, monkeypatch) -> None:
+    """In this run, node 0 is silent, and misses a block just before the epoch ends."""
+    plan, heal = Kind(workload="hospital").plan(20270308), World.heal
+
+    def leave_mute(world):
+        heal(world)
+        world.nodes[0].adversary = None
+        carry = world.carry
+        world.carry = lambda sender, *rest, **named: sender == 0 or carry(sender, *rest, **named)
+
+    if is_liar:
+        assert min(run_plan(plan).heights) > 49
+        return
+    monkeypatch.setattr(World, "heal", leave_mute)
+    with pytest.raises(InvariantBroken, match=r"P17: .* at nodes \[0\]"):
+        run_plan(plan)
 
 
 def test_a_plan_with_changes_is_the_same_when_it_is_read_again() -> None:
