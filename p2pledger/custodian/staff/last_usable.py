@@ -1,7 +1,8 @@
 """Keep the last usable staff list, and since when the file has been unusable, even while the database takes no writes.
 
 A change goes to the database, or else to this machine's spool, or else stays in memory. It counts at once in all three
-places, and `try_saving` moves it to the database later. `list_file.py` decides when the list is used.
+places, and `try_saving` moves it to the database later. From there it goes to the redo log, so that a restore brings
+no older list back. `list_file.py` decides when the list is used.
 """
 
 from collections.abc import Mapping
@@ -13,9 +14,10 @@ import structlog
 
 from p2pledger.custodian.access_log.spool import is_written_soon
 from p2pledger.custodian.service.database import Rows, Tables
+from p2pledger.custodian.staff.redo_log import LAST_USABLE
 from p2pledger.primitives.errors import StoreError
 
-TABLE = "last usable staff list"
+TABLE = LAST_USABLE
 _SEEN = "last usable staff list, as seen"
 """The spool's table with the rows that the database had when the spool's `TABLE` was written."""
 TEXT, RULES, UNUSABLE_SINCE = b"text", b"rules", b"unusable since"
@@ -23,6 +25,8 @@ TEXT, RULES, UNUSABLE_SINCE = b"text", b"rules", b"unusable since"
 STAMP = b"read at"
 """The row with a decimal number that is higher for a newer list."""
 _NAMES = TEXT, RULES, UNUSABLE_SINCE, STAMP
+_REDO_SUBJECTS = {TABLE: (TEXT, RULES, STAMP), "failed staff export": (UNUSABLE_SINCE,)}
+"""They are apart, so that noting a failure in a restored database cannot replace a newer list in the redo log."""
 
 ListRows = Mapping[bytes, bytes]
 
@@ -61,6 +65,7 @@ class LastUsableList:
 
     def rows(self, tables: Tables) -> ListRows:
         """Return the rows that count: those of the database, with the changes that still wait for it."""
+        tables.redo_log.recover()
         spooled = _spooled(tables)  # This comes first, because a change leaves the spool only after it was saved.
         return _applied(tables.get_many(TABLE, _NAMES), spooled, self._unsaved)
 
@@ -83,10 +88,14 @@ class LastUsableList:
             self._spool(tables)
 
     def _save(self, tables: Tables) -> None:
+        tables.redo_log.recover()
         with tables.transaction() as rows:
             # Look only now, so that a write which has waited stores no older list.
-            spooled, unsaved = _spooled(tables), self._unsaved
-            rows.put(TABLE, _applied(rows.get_many(TABLE, _NAMES), spooled, unsaved))
+            spooled, unsaved, stored = _spooled(tables), self._unsaved, rows.get_many(TABLE, _NAMES)
+            rows.put(TABLE, new := _applied(stored, spooled, unsaved))
+            for subject, names in _REDO_SUBJECTS.items():
+                if any(new.get(name) != stored.get(name) for name in names):
+                    tables.redo_log.add(rows, subject, [(TABLE, name, new.get(name)) for name in names])
         self._forget(unsaved)
         if spooled is not None:
             with suppress(StoreError), tables.local.transaction() as local:  # Saving it twice changes nothing.

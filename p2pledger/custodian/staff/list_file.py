@@ -225,6 +225,7 @@ class StaffListReader:
 
     def last_usable(self, tables: Tables) -> StaffList | None:
         """Return the list that the database has saved, however old it is, or None if there is none."""
+        tables.redo_log.recover()
         return self._list_in(tables.get_many(TABLE, (TEXT, RULES)), tables)
 
     def _list_in(self, rows: ListRows, tables: Tables) -> StaffList | None:

@@ -25,9 +25,12 @@ from p2pledger.home.files import make_folder, put_private, sync_folder, write_fa
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.service.database.errors import DatabaseError
 from p2pledger.service.database.outages import CopiedStore
 from p2pledger.service.database.rows import Rows
 
+LAST_USABLE = "last usable staff list"
+"""The table of `last_usable.py`, which must never need a write to let staff sign in."""
 _STAMPS, _QUEUE = "redo stamps", "redo entries"
 _FOLDER = "redo-1"
 _NAME = re.compile(r"([0-9a-f]{32})-([0-9]{1,19})")
@@ -147,7 +150,8 @@ class RedoLog:
     def recover(self) -> None:
         """Make lost changes again, before their rows are read. It costs one query unless the store may have gone back.
 
-        A place that cannot be read must not lock all staff out, so only `recover_fully` fails for it.
+        A place that cannot be read must not lock all staff out, so only `recover_fully` fails for it. The same goes for
+        a database that takes no writes, if it has lost nothing but the last usable list.
         """
         if self._store.is_on_copy or (incarnation := self._incarnation()) == self._compared:
             return
@@ -164,7 +168,12 @@ class RedoLog:
             if self._store.location.bucket is not None:
                 (thread := Thread(target=collect, args=(1,), daemon=True)).start()
                 thread.join(_BUCKET_WAIT_S)
-            self._redo([*found])
+            lost = [*found]
+            try:
+                self._redo(lost)
+            except DatabaseError:
+                if any(table != LAST_USABLE for one in lost for table, _, _ in one.rows):
+                    raise
             self._compared = incarnation
 
     def recover_fully(self) -> None:

@@ -3,6 +3,7 @@
 import json
 import shutil
 from pathlib import Path
+from unittest.mock import patch
 
 import httpx2
 import pytest
@@ -10,10 +11,12 @@ from obstore.store import MemoryStore
 
 from p2pledger.custodian.scim.server import scim_app
 from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.staff.list_file import FALLBACK_MS
 from p2pledger.custodian.staff.pushed import PushedStore, is_valid_token, issue_token
 from p2pledger.home.store_settings import Location
-from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.errors import StoreError, Unavailable
 from p2pledger.records.objects.bucket import BucketStore
+from p2pledger.service.database.errors import DatabaseError
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.custodian.scim.provider import BASE, DEACTIVATE, Provider, id_of
 
@@ -56,7 +59,7 @@ def assert_withdrawn(provider, old, new):
 def test_a_file_that_is_copied_back_gets_every_later_change_again(tmp_path):
     file = tmp_path / "office.db"
     backup, *tokens = withdraw_after(file.read_bytes, machine(tmp_path))
-    assert len([*(tmp_path / "redo-1").iterdir()]) == 7, "one entry for each user and group, and one for the tokens"
+    assert len([*(tmp_path / "redo-1").iterdir()]) == 9, "one for each user and group, the tokens, and two for the list"
     file.write_bytes(backup)
     assert_withdrawn(restarted := machine(tmp_path), *tokens)
     PushedStore().clear(restarted.tables)
@@ -84,6 +87,56 @@ def test_a_running_machine_learns_from_the_bucket_what_a_lost_one_has_confirmed(
     assert other.may("listed") == ("claims", None)
 
 
+def break_export_after(back_up, provider):
+    """Back up, change the file's rows, break its export, and return the backup."""
+    provider.staff_list.write_text("subject,role,until,emergency\nleft,nurse,,er\nmoved,nurse,,er\nstays,nurse,,er\n")
+    assert provider.may("left") == ("nurse", "er")
+    provider.tables.redo_log.flush()
+    backup = back_up()
+    for text in ("subject,role,until,emergency\nmoved,clerk,,\nstays,nurse,,er\nnew,nurse,,er\n", ""):
+        provider.staff_list.write_text(text)
+        assert_newer_list(provider)
+    provider.tables.redo_log.flush()
+    return backup
+
+
+def assert_newer_list(provider):
+    roles = [provider.may(name) for name in ("left", "moved", "stays", "new")]
+    assert roles == [None, ("clerk", None), ("nurse", "er"), ("nurse", "er")]
+
+
+@pytest.mark.parametrize("place", ["a", "b"], ids=["on the same machine", "on a new one, from the bucket"])
+def test_a_broken_export_is_bridged_with_the_newest_list_and_for_no_longer(tmp_path, bucket, place):
+    where = {"bucket": ("", "", "")} if place == "b" else {}
+    backup = break_export_after((tmp_path / "a" / "office.db").read_bytes, machine(tmp_path / "a", **where))
+    restored = machine(tmp_path / place, **where)
+    restored.tables.location.file.write_bytes(backup)
+    with pytest.raises(Unavailable):
+        restored.reader.usable(restored.staff_list, restored.tables, FALLBACK_MS)
+    assert_newer_list(restored)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("place", ["a", "b"], ids=["on the same machine", "on a new one"])
+def test_a_broken_export_is_bridged_with_the_newest_list_after_a_dump_was_loaded(tmp_path, postgres, bucket, place):
+    where = {"server": postgres.new_store(), "bucket": ("", "", "")}
+    dump = break_export_after(lambda: postgres.dump(where["server"].schema), machine(tmp_path / "a", **where))
+    postgres.restore(dump)
+    assert_newer_list(machine(tmp_path / place, **where))
+
+
+def test_a_restored_database_that_takes_no_writes_locks_nobody_out_and_catches_up(tmp_path):
+    file = tmp_path / "office.db"
+    file.write_bytes(break_export_after(file.read_bytes, machine(tmp_path)))
+    restored = machine(tmp_path)
+    with patch.object(restored.tables, "transaction", side_effect=DatabaseError("the disk is full")):
+        assert restored.may("stays") == ("nurse", "er")
+    restored.reader.try_saving(restored.tables)
+    restored.tables.redo_log.flush()
+    restored.tables.redo_log.recover_fully()
+    assert_newer_list(restored)
+
+
 async def test_without_the_bucket_a_deactivation_holds_but_is_not_confirmed(tmp_path, bucket, monkeypatch):
     provider = machine(tmp_path, bucket=("", "", ""))
     user, _, token = provider.user("left", "nurse"), provider.user("stays", "nurse"), issue_token(provider.tables)
@@ -93,8 +146,8 @@ async def test_without_the_bucket_a_deactivation_holds_but_is_not_confirmed(tmp_
         raise StoreError("the bucket is down")
 
     async with httpx2.AsyncClient(transport=transport, headers=headers) as client:
-        with monkeypatch.context() as patch:
-            patch.setattr(bucket, "_as_store_error", fail)
+        with monkeypatch.context() as outage:
+            outage.setattr(bucket, "_as_store_error", fail)
             assert [(await client.delete(BASE + user)).status_code for _ in range(2)] == [503, 503]
             restarted = machine(tmp_path, bucket=("", "", ""))
             assert (restarted.may("left"), restarted.may("stays")) == (None, ("nurse", None))
