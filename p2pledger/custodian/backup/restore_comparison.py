@@ -7,8 +7,9 @@ stored before it is sent. A patient who has her own wallet proves nothing, becau
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 import structlog
 import trio
@@ -25,7 +26,7 @@ from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.reads.lost_records import RESTORES, LostRecords, accepted_as_lost
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.custodian.staff.account_marks import AccountMarks
-from p2pledger.custodian.staff.list_file import StaffListReader
+from p2pledger.custodian.staff.list_file import StaffListReader, read_staff_file
 from p2pledger.custodian.staff.staff_list import StaffList
 from p2pledger.custodian.staff.withdrawn_rights import StaffOnChain
 from p2pledger.health import state_keys
@@ -36,7 +37,7 @@ from p2pledger.health.identity.credentials import credentials_of
 from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.home.home import Home
 from p2pledger.primitives.codec import Record, decode, encode
-from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+from p2pledger.primitives.errors import ConfigError, InvalidInput, P2PLedgerError
 from p2pledger.service.database.restores import UNKNOWN_AGE, BackupMark
 from p2pledger.state.view import StateView
 
@@ -89,7 +90,9 @@ async def compare(ledger: LedgerClient, home: Home, tables: Tables) -> None:
     def work() -> None:
         tables.redo_log.recover()  # Once the mark is gone, nothing shows a running service that a file went back.
         with home_state(home) as state:
-            Comparison(tables, home.card.organisation, home.founding.chain, state).run(BackupMark(height, now_ms))
+            staff_file = home.layout.root / home.config.vault.staff
+            comparison = Comparison(tables, home.card.organisation, home.founding.chain, state, staff_file)
+            comparison.run(BackupMark(height, now_ms))
 
     await trio.to_thread.run_sync(work)
 
@@ -135,6 +138,7 @@ class Comparison:
     organisation: bytes
     chain: bytes
     state: StateView
+    staff_file: Path | None = None
 
     def run(self, now: BackupMark) -> None:
         """Record the missing patients and repair the merges, if the database is older than the chain."""
@@ -149,8 +153,8 @@ class Comparison:
             missing = [one for one in candidates if self._is_missing(rows, one, systems)]
         since = last if mark is None or mark == UNKNOWN_AGE else mark
         merges, separated = (self._merges(), [*self._separations(since.height)]) if is_restored else ({}, [])
-        staff = self._staff() if is_restored or is_blank else StaffOnChain({}, [])
-        listed = StaffListReader().last_usable(self.tables) if is_restored else None
+        staff = self._staff() if is_restored or is_blank else StaffOnChain({}, [], self.tables.custodian)
+        last_usable, in_file = self._staff_lists() if is_restored else (None, None)
         with self.tables.transaction() as rows:
             if (rows.backup_mark(), self._last(rows)) != (mark, last):
                 return  # Another process was faster, and a clerk may have acted on its result.
@@ -159,7 +163,9 @@ class Comparison:
             self._note_missing(rows, [one for one in kept if self._is_missing(rows, one, systems)])
             AccountMarks(self.tables.keys).note_undone(rows, staff.credentials)
             if is_restored:
-                staff.note_withdrawn(rows, listed or StaffList({}), since, now.time_ms)
+                staff.note_withdrawn(rows, last_usable or StaffList({}), since, now.time_ms, is_fallback=not in_file)
+                if in_file is not None:
+                    staff.note_withdrawn(rows, in_file, since, now.time_ms, is_fallback=False)
                 for pair in separated:
                     MergeRows(rows).keep_apart(*pair)
                 for pid, direct in merges.items():
@@ -187,7 +193,15 @@ class Comparison:
     def _staff(self) -> StaffOnChain:
         staff = [one for one in identities_of(self.organisation, self.state) if one.kind != "patient"]
         credentials = [held for one in staff for held in credentials_of(one.did, self.state)]
-        return StaffOnChain({one.did: one for one in staff}, credentials)
+        return StaffOnChain({one.did: one for one in staff}, credentials, self.tables.custodian)
+
+    def _staff_lists(self) -> tuple[StaffList | None, StaffList | None]:
+        """Return the last usable list, and the file's if that is usable. Either can be the one from the backup."""
+        last_usable = StaffListReader().last_usable(self.tables)
+        if self.staff_file is not None:
+            with suppress(InvalidInput):
+                return last_usable, read_staff_file(self.staff_file, self.tables)
+        return last_usable, None
 
     def _unknown(self, rows: Rows, after: int) -> Iterator[Identity]:
         """Yield the patients whom the database lacks, of those who were registered after a height (0: all)."""

@@ -41,10 +41,12 @@ from p2pledger.custodian.reads.lost_records import (
 )
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodian_of, open_tables
 from p2pledger.custodian.staff.identity_rows import DEVICES, Enrolled
+from p2pledger.custodian.staff.last_usable import TABLE as LAST_USABLE
+from p2pledger.custodian.staff.last_usable import TEXT
 from p2pledger.custodian.staff.list_file import StaffListReader, read_staff_file
 from p2pledger.custodian.staff.registration import TABLE as STAFF
 from p2pledger.custodian.staff.staff_list import StaffList
-from p2pledger.custodian.staff.withdrawn_rights import overruled_subjects, trust_list
+from p2pledger.custodian.staff.withdrawn_rights import has_withdrawn_rights, overruled_subjects, trust_list
 from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent, load_all
@@ -155,8 +157,11 @@ def accept_losses(home: Home, tables: Tables) -> None:
     """Stop reporting the losses of all restores so far, except missing patients. Blocks, and raises StoreError.
 
     Backups and audits stop asking for the record batches that are missing now, and the staff list counts as it is.
+    Raises InvalidInput if that would give rights back by a list that the operator cannot see.
     """
     restores = open_restores(tables)
+    if restores:
+        _require_checkable_list(home, tables)
     if (restores or has_noted_losses(home, tables)) and (lost := _missing_batches(home)):
         lines = "".join(f"{one}\n" for one in sorted({*lost, *accepted_as_lost(home)}))
         replace_file(home.layout.lost_batches, lines.encode())
@@ -167,6 +172,19 @@ def accept_losses(home: Home, tables: Tables) -> None:
             for one in restores:
                 rows.put(RESTORES, replace(one, is_accepted=True).row())
     home.layout.abandoned_blocks.unlink(missing_ok=True)
+
+
+def _require_checkable_list(home: Home, tables: Tables) -> None:
+    with tables.reading() as rows:
+        if not has_withdrawn_rights(rows):
+            return
+    try:
+        read_staff_file(home.layout.root / home.config.vault.staff, tables)
+    except InvalidInput as error:
+        raise InvalidInput(
+            "the losses cannot be accepted yet, because the last usable staff list would give back rights that the "
+            f"chain has withdrawn; correct the export first: {error}"
+        ) from error
 
 
 def period_of(restores: Sequence[Restore]) -> str:
@@ -234,7 +252,7 @@ def _unverifiable(home: Home, tables: Tables) -> list[str]:
             "the label tables and the list of withheld records may be older, which shows records that patients have "
             "restricted"
         )
-    if tables.count(STAFF) or tables.count(DEVICES):
+    if tables.count(STAFF) or tables.count(DEVICES) or tables.get(LAST_USABLE, TEXT):
         dangers.append("the staff list may let in people who have left or changed their role")
     if notes := tables.count(CAPSULES):
         dangers.append(f"patients may have replaced their emergency notes, of which it has {notes}")

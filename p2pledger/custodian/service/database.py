@@ -66,6 +66,7 @@ class Tables(CopiedStore):
         keys = StoreKeys(lambda table, name: custodian.derived(encode(("office", table, name))), key)
         location = path if isinstance(path, Location) else Location(path, detects_restores=True)
         super().__init__(location, keys, CopyRules(_LEFT_OUT, _RECOMPUTED) if location.detects_restores else None)
+        self.custodian = custodian
 
     @cached_property
     def local(self) -> Store:

@@ -26,7 +26,7 @@ from p2pledger.custodian.staff.list_report import report_on
 from p2pledger.custodian.staff.list_rows import folded_subject
 from p2pledger.custodian.staff.spooled_staff import SpooledStaff
 from p2pledger.custodian.staff.staff_list import GATEWAY, ListedPerson
-from p2pledger.custodian.staff.withdrawn_rights import require_not_withdrawn
+from p2pledger.custodian.staff.withdrawn_rights import require_compared, require_not_withdrawn
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.identity.directory import (
@@ -401,9 +401,12 @@ class Staff:
     async def _update_credential(self, subject: str, person: Enrolled, employee: ListedPerson, now_ms: int) -> int:
         """Update a person's credential to match the staff list, and return when to check again."""
         credentials = StaffCredentials(self.ledger, self.wallet.custodian)
-        if person.matches_list(employee):
+        is_from_chain = person.emergency == OUTDATED  # A restore may have lost the person, as in `_on_chain`.
+        if person.matches_list(employee) or is_from_chain:
             await require_not_withdrawn(self.tables, credentials, person.did, employee)
-        elif person.role not in (None, employee.role):
+        if person.role not in (None, employee.role):
+            if is_from_chain:
+                await require_compared(self.tables)
             await credentials.revoke(person.did, person.role)
         until_ms = await credentials.issue_or_renew(person.did, employee, now_ms)
         if not person.matches_list(employee):

@@ -13,9 +13,16 @@ import trio
 from msgspec import structs
 
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
-from p2pledger.custodian.staff.account_rows import REVISION
-from p2pledger.custodian.staff.credentials import BACKDATE_MS, StaffCredentials, may_break_glass
-from p2pledger.custodian.staff.identity_rows import OUTDATED, STAFF, devices_of, enrolment_of, registered_subjects
+from p2pledger.custodian.staff.account_rows import REVISION, AccountRows
+from p2pledger.custodian.staff.credentials import BACKDATE_MS, StaffCredentials, may_break_glass, personal_group
+from p2pledger.custodian.staff.identity_rows import (
+    DEVICES,
+    OUTDATED,
+    STAFF,
+    devices_of,
+    enrolment_of,
+    registered_subjects,
+)
 from p2pledger.custodian.staff.list_rows import folded_subject
 from p2pledger.custodian.staff.staff_list import ListedPerson, StaffList
 from p2pledger.health.identity.credentials import Credential
@@ -25,6 +32,7 @@ from p2pledger.health.vocabulary import Role
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.service.database.restores import BackupMark
+from p2pledger.wallet.keyring import Custodian
 
 _TABLE = "withdrawn staff rights"
 
@@ -61,6 +69,11 @@ def overruled_subjects(rows: Rows, staff: StaffList, now_ms: int) -> list[str]:
     return sorted(subject for subject, contract in corrected(rows, listed).items() if contract != listed[subject])
 
 
+def has_withdrawn_rights(rows: Rows) -> bool:
+    """Return whether the chain overrules any entry that a restored list may have."""
+    return rows.has_any(_TABLE)
+
+
 def trust_list(rows: Rows) -> None:
     """Let the staff list decide about everybody again."""
     if names := [name for name, _ in rows.all(_TABLE)]:
@@ -72,12 +85,18 @@ async def require_not_withdrawn(
     tables: Tables, credentials: StaffCredentials, did: bytes, listed: ListedPerson
 ) -> None:
     """Raise Rejected(E_ROLE) rather than give a right back before a restored database is compared with the chain."""
+    if await credentials.is_withdrawn(did, listed):
+        await require_compared(tables)
+
+
+async def require_compared(tables: Tables) -> None:
+    """Raise Rejected(E_ROLE) if the database is from a backup, and has yet to be compared with the chain."""
 
     def is_uncompared() -> bool:
         with tables.reading() as rows:
             return rows.backup_mark() is not None
 
-    if await credentials.is_withdrawn(did, listed) and await trio.to_thread.run_sync(is_uncompared):
+    if await trio.to_thread.run_sync(is_uncompared):
         raise Rejected(Code.E_ROLE, "the chain has withdrawn a right that the restored staff list gives this person")
 
 
@@ -87,38 +106,66 @@ class StaffOnChain:
 
     identities: Mapping[bytes, Identity]
     credentials: Sequence[Credential]
+    custodian: Custodian
 
-    def note_withdrawn(self, rows: Rows, staff: StaffList, since: BackupMark, now_ms: int) -> None:
-        """Store what the chain has withdrawn since a backup from those to whom the restored list still gives it."""
+    def note_withdrawn(
+        self, rows: Rows, staff: StaffList, since: BackupMark, now_ms: int, *, is_fallback: bool
+    ) -> None:
+        """Store what the chain has withdrawn since a backup from those to whom the restored list still gives it.
+
+        Somebody whom the database has lost may have had another role from their first sign-in on. That role overrules
+        only a fallback, because a usable file may as well be newer than the chain.
+        """
         found = dict[bytes, bytes]()
-        for subject, held in self._by_account(rows):
+        for subject, held in self._by_account(rows, staff):
+            keeps_role = is_fallback and _is_lost(rows, subject)
             self._correct_enrolment(rows, subject, held)
-            listed = staff.employee(subject, now_ms)
-            if listed is not None and (rights := self._withdrawn(listed, held, since)) is not None:
+            self._correct_devices(rows, subject)
+            if (listed := staff.employee(subject, now_ms)) is None:
+                continue
+            role, may_break = listed.role, True
+            if (newest := self._newest(held)) is not None and newest.valid_from_ms + BACKDATE_MS >= since.time_ms:
+                has_lost_role = any(one.role == listed.role and self._end(one) > since.height for one in held)
+                role, may_break = newest.role if has_lost_role or keeps_role else role, may_break_glass(newest)
+            # With the right to break the glass, somebody who has left could admit a new device.
+            rights = WithdrawnRights(listed.role, role, may_break and not self._has_left(rows, subject, held))
+            if rights.applied_to(listed) != listed:
                 found[folded_subject(subject).encode()] = encode(rights)
         if found:
             rows.put(_TABLE, found)
             rows.put(REVISION, {b"": secrets.token_bytes(16)})
 
-    def _by_account(self, rows: Rows) -> Iterator[tuple[str, list[Credential]]]:
-        """Yield each account's credentials, including those of identities that the database has lost."""
+    def _by_account(self, rows: Rows, staff: StaffList) -> Iterator[tuple[str, list[Credential]]]:
+        """Yield each account's credentials, including those of identities and accounts that the database has lost."""
         by_holder = defaultdict[bytes, list[Credential]](list)
         for one in self.credentials:
             for holder in (one.subject, *_personal_groups([one])):
                 by_holder[holder].append(one)
-        for subject in registered_subjects(rows):
+        for subject in (registered := registered_subjects(rows)):
             dids = [one.did for one in devices_of(rows, subject)]
             dids += [enrolled.did] if (enrolled := enrolment_of(rows, subject)) else []
             own = [held for did in dids for held in by_holder[did]]
             yield subject, [*own, *(held for group in _personal_groups(own) for held in by_holder[group])]
+        others, accounts = sorted(staff.contracts.keys() - {*map(folded_subject, registered)}), AccountRows(rows)
+        accounts.read_ahead(others)
+        for subject in others:
+            groups = (personal_group(self.custodian, name) for name in accounts.get(subject).names(subject))
+            if own := [held for group in groups for held in by_holder[group]]:
+                yield subject, own
 
-    def _withdrawn(self, listed: ListedPerson, held: Sequence[Credential], since: BackupMark) -> WithdrawnRights | None:
-        newest = self._newest(held)
-        if newest is None or newest.valid_from_ms + BACKDATE_MS < since.time_ms:
-            return None
-        has_lost_role = any(one.role == listed.role and self._end(one) > since.height for one in held)
-        rights = WithdrawnRights(listed.role, newest.role if has_lost_role else listed.role, may_break_glass(newest))
-        return None if rights.applied_to(listed) == listed else rights
+    def _has_left(self, rows: Rows, subject: str, held: Sequence[Credential]) -> bool:
+        """Return whether all that a person still has is suspended, and the database knows nothing of that."""
+        person, remaining = enrolment_of(rows, subject), [one for one in held if not self._end(one)]
+        is_suspended = bool(remaining) and all(self.identities[one.subject].is_suspended for one in remaining)
+        return is_suspended and (person is None or not person.is_suspended)
+
+    def _correct_devices(self, rows: Rows, subject: str) -> None:
+        """End the devices whose keys the chain has revoked. The consoles go by the database for much of their work."""
+        stored = devices_of(rows, subject)
+        revoked = {one.did for one in stored if one.did in self.identities and self.identities[one.did].revoked}
+        current = tuple(structs.replace(one, state="ended") if one.did in revoked else one for one in stored)
+        if current != stored:
+            rows.put(DEVICES, {subject.encode(): encode(current)})
 
     def _correct_enrolment(self, rows: Rows, subject: str, held: Sequence[Credential]) -> None:
         """Store the role that the chain has now, because that is the one to revoke at the next change."""
@@ -134,6 +181,12 @@ class StaffOnChain:
     def _end(self, held: Credential) -> int:
         """Return the height at which a credential or its device's key was revoked, or 0."""
         return held.revoked or self.identities[held.subject].revoked or 0
+
+
+def _is_lost(rows: Rows, subject: str) -> bool:
+    """Return whether the database knows nothing of an account's identities, except what it has taken from the chain."""
+    person = enrolment_of(rows, subject)
+    return (person is None or person.emergency == OUTDATED) and not devices_of(rows, subject)
 
 
 def _personal_groups(held: Iterable[Credential]) -> set[bytes]:

@@ -47,8 +47,9 @@ class Restorable:
         return BackupMark(self.place.chain.height, self.place.chain.now_ms)
 
     def compare(self):
-        chain = self.place.chain
-        Comparison(self.place.tables, self.place.home.card.organisation, chain.chain, chain.state).run(self.now())
+        place, chain = self.place, self.place.chain
+        staff_file = place.folder / "staff.csv"
+        Comparison(place.tables, place.home.card.organisation, chain.chain, chain.state, staff_file).run(self.now())
         return {one.pid: (one.has_wallet, one.has_restrictions) for one in missing_patients(self.place.tables)}
 
     def identities(self):
