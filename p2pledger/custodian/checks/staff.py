@@ -8,7 +8,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.backup.restore_comparison import is_uncompared, restores_of
 from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.service.database import custodian_of, office_location, open_tables
-from p2pledger.custodian.staff.last_usable import TABLE
+from p2pledger.custodian.staff.last_usable import LastUsableList
 from p2pledger.custodian.staff.list_file import describe_problems, read_staff_file
 from p2pledger.custodian.staff.pushed import TOKENS_SUBJECT, has_token
 from p2pledger.home.home import Home
@@ -25,7 +25,7 @@ async def check_staff_list(home: Home, _ledger: LedgerClient | None, _now_ms: in
 
 
 def _check_list(health: Checkup, home: Home) -> None:
-    if not office_location(home).exists() or not (tables := open_tables(home, custodian_of(home))).count(TABLE):
+    if not office_location(home).exists() or not LastUsableList().rows(tables := open_tables(home, custodian_of(home))):
         return
     path = home.layout.root / home.config.vault.staff
     remedy = f"correct the export; 'p2pledger gateway check --staff {path}' shows what it grants"
@@ -34,6 +34,12 @@ def _check_list(health: Checkup, home: Home) -> None:
             health.fail(describe_problems(staff), remedy)
     except InvalidInput as error:
         health.fail(f"its staff list removes nobody, and within three days nobody can sign in: {error}", remedy)
+        if is_uncompared(tables) or any(not one.is_accepted for one in restores_of(tables)):
+            health.fail(
+                "the staff list that counts meanwhile may be as old as the backup, and let in people who have left",
+                f"put a current list at {path}, by hand if need be. Until then, have your identity provider disable "
+                "the people who have left or changed their role since the backup",
+            )
 
 
 async def check_staff_changes(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:

@@ -15,6 +15,8 @@ from p2pledger.custodian.emergency.journal import ORGANISATION, Entry, Journal, 
 from p2pledger.custodian.staff.list_file import StaffListReader
 from p2pledger.health.access.emergency import OfflineOpening
 from p2pledger.home.config import Address
+from p2pledger.service.database.restores import UNKNOWN_AGE
+from tests.unit.custodian.staff.test_staff_list import read_while_unwritable
 from tests.unit.hospital.test_service_checks import home_with
 
 DAY_MS = 86_400_000
@@ -39,6 +41,22 @@ def test_a_broken_export_of_the_staff_list(home):
         assert words in faults(check_staff_list, home)
     file.unlink()
     assert "removes nobody" in faults(check_staff_list, home)
+
+
+def test_a_broken_export_whose_first_list_is_only_in_the_spool(home):
+    read_while_unwritable(file := home.layout.root / "staff.csv", tables_of(home), "anna")
+    file.write_text("")
+    assert "removes nobody" in faults(check_staff_list, home)
+
+
+def test_a_broken_export_after_a_restore(home):
+    (file := home.layout.root / "staff.csv").write_text(STAFF)
+    StaffListReader().current(file, tables := tables_of(home))
+    file.write_text("")
+    assert "backup" not in faults(check_staff_list, home)
+    with tables.transaction() as rows:
+        rows.add_backup_mark(UNKNOWN_AGE)
+    assert "as old as the backup" in faults(check_staff_list, home)
 
 
 def test_an_opening_that_is_not_anchored_within_a_day(home):
