@@ -553,7 +553,7 @@ class VaultMetrics(Collector):
         yield GaugeMetricFamily("p2pledger_vault_database_up", text, value=facts.is_database_up)
         text = "0 while the vault's bucket accepts no writes."
         yield GaugeMetricFamily("p2pledger_vault_bucket_up", text, value=facts.is_bucket_up)
-        text = "What this machine has logged while the database was down, and has not stored there yet."
+        text = "The log entries and the staff list that this machine has yet to store after a database outage."
         yield GaugeMetricFamily("p2pledger_vault_spooled", text, value=facts.spooled)
         at_s, failed = facts.audit
         yield GaugeMetricFamily(

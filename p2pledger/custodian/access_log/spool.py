@@ -14,6 +14,7 @@ import trio
 
 from p2pledger.custodian.emergency.journal import Journal
 from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.staff.redo_log import LAST_USABLE
 from p2pledger.service.database.errors import DatabaseError
 
 Kind = Literal["access scopes", "emergency reasons", "emergency searches", "staff registrations"]
@@ -66,8 +67,9 @@ def items(tables: Tables, kind: Kind) -> Iterator[bytes]:
 
 
 def waiting(tables: Tables) -> int:
-    """Return how many items and emergency openings only this machine has."""
+    """Return how many items, emergency openings and staff lists only this machine has."""
     if not tables.local.location.exists():
         return 0
     openings = sum(one.count - one.shared for one in Journal(tables.local).sequences().values())
-    return openings + sum(tables.local.queue(kind).count() for kind in get_args(Kind))
+    staff_lists = int(tables.local.count(LAST_USABLE) > 0)
+    return openings + staff_lists + sum(tables.local.queue(kind).count() for kind in get_args(Kind))

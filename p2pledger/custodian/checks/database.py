@@ -102,7 +102,7 @@ def _check_this_machine(health: Checkup, home: Home) -> None:
         require_same_records(home, tables)
         if waiting := spool.waiting(tables):
             health.note(
-                f"only this machine has {counted(waiting, 'log entry', 'log entries')} from an outage of the database",
+                f"only this machine has {counted(waiting, 'change')} from an outage of the database",
                 f"keep its vault service running, and keep {home.layout.spool}, which no backup has",
             )
     except (ConfigError, StoreError) as error:

@@ -18,6 +18,7 @@ from p2pledger.custodian.ingest.label_files import LabelFiles
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.old_files import import_old_files
 from p2pledger.custodian.service.database import Tables, bucket_of
+from p2pledger.custodian.staff.last_usable import LastUsableList
 from p2pledger.custodian.staff.list_file import staff_files
 from p2pledger.custodian.staff.spooled_staff import SpooledStaff
 from p2pledger.custodian.two_machines.copy_keeper import CopyKeeper
@@ -123,6 +124,8 @@ class Upkeep:
         EmergencyReasons(self._tables).store_spooled()
         StaffSearches(self._tables).store_spooled()
         self.emergency.share_own()
+        if not self._tables.is_on_copy:
+            LastUsableList().try_saving(self._tables)
 
     async def _anchor_own(self) -> None:
         if self._tables.local.location.exists():

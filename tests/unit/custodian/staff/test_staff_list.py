@@ -450,6 +450,13 @@ def test_a_list_that_only_another_process_saw_is_not_the_fallback_once_it_is_und
     assert nurses(vault_service, path, tables) == ["anna"]
 
 
+def test_a_list_in_the_spool_counts_as_waiting(path: Path, tables: Tables) -> None:
+    reader = read_while_unwritable(path, tables, "anna")
+    assert spool.waiting(tables) == 1
+    reader.try_saving(tables)
+    assert spool.waiting(tables) == 0
+
+
 def test_the_spooled_copy_is_encrypted(path: Path, tables: Tables) -> None:
     read_while_unwritable(path, tables, "rosalind.franklin")
     spool_file = tables.local.location.file
