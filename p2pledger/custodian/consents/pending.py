@@ -28,14 +28,14 @@ from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.health.registry import decode_operations
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, StoreError
 from p2pledger.primitives.ids import Bytes16, Millis, Nonce
 from p2pledger.records.attached_files import attached_files
 from p2pledger.records.consent_documents import ConsentingPatient, grant_of_document
 from p2pledger.records.consent_names import Names, data_of, names_of, with_files, with_upstream
 from p2pledger.records.multi_month import lasting
 from p2pledger.records.vault import Vault
-from p2pledger.records.wire.custodian_wire import PROPOSALS_MAX, ProposeConsent, ProposedConsent
+from p2pledger.records.wire.custodian_wire import CARDS_MAX, PROPOSALS_MAX, ProposeConsent, ProposedConsent
 from p2pledger.wallet.consent_client import grant_operations
 from p2pledger.wallet.consent_replacement import MARK_BYTES
 from p2pledger.wallet.consents import ConsentCard, revoke_consent
@@ -152,6 +152,20 @@ class Proposals:
             left = [one for one in kept if one not in signed and now_ms < one.until_ms]
             if left != kept:
                 await self._keep(pid, left)
+
+    async def signed_cards(self, pid: bytes) -> Sequence[ConsentCard]:
+        """Return the cards that a patient has after `settle`, even while the database takes no writes."""
+        try:
+            await self.settle(pid)
+        except StoreError:
+            # The proposals come first, because settling one stores its cards before it removes the proposal.
+            waiting, stored = await self._waiting(pid), await self.cards.of(pid)
+            consents = [one for one in await self.ledger().consents(pid) if one.revoked is None]
+            signed = (ConsentCard.load(card) for one in waiting if one.is_signed(consents) for card in one.cards)
+            in_force = {one.terms.consent_id for one in consents}
+            cards = {(one.consent_id, one.actor): one for one in (*stored, *signed) if one.consent_id in in_force}
+            return [*cards.values()][:CARDS_MAX]
+        return await self.cards.of(pid)
 
     async def unsettled_cards(self, pid: bytes) -> list[ConsentCard]:
         """Return the consent cards of a patient's proposals, whether or not she has signed them."""

@@ -13,7 +13,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.access_log.details import AccessDetails
 from p2pledger.custodian.access_log.remaining_lines import remaining_page
 from p2pledger.custodian.access_log.scopes import AccessScopes
-from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.consents.cards import Cards, names_on
 from p2pledger.custodian.consents.explanations import ConsentExplainer
 from p2pledger.custodian.consents.pending import Proposals
 from p2pledger.custodian.consents.proxy_changes import ProxyChanges
@@ -655,9 +655,7 @@ class CustodianDispatcher:
         patient = PatientReply(_encoded(held), cards, merged, held.paper_only_for, is_waiting=not is_ours)
         by_consent = {consent_id: detail for one in held.identities for consent_id, detail in one.details.items()}
         details = tuple((consent_id, encode(detail)) for consent_id, detail in by_consent.items())
-        for _, other in held.merged:
-            await self._proposals.settle(other.pid)
-        names = await self._cards.names(other.pid for _, other in held.merged)
+        names = names_on([card for _, other in held.merged for card in await self._proposals.signed_cards(other.pid)])
         return ConsentsDescription(patient, details, held.enforces_restrictions, held.is_deceased, names)
 
     async def _reader(self, account: AccountKey) -> ReaderReply:
@@ -674,8 +672,7 @@ class CustodianDispatcher:
         return ChartReply(pid, consents.consents, cards) if is_ours else ChartReply(None, (), ())
 
     async def _cards_of(self, pid: bytes) -> tuple[str, ...]:
-        await self._proposals.settle(pid)
-        return tuple(card.dump() for card in await self._cards.of(pid))
+        return tuple(card.dump() for card in await self._proposals.signed_cards(pid))
 
     async def _owner_of_duplicate(self, pid: bytes, account: AccountKey) -> Identity | None:
         """Return the patient with this key if they may read this duplicate's log, as in `is_duplicate_of`."""

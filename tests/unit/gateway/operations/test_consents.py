@@ -10,6 +10,7 @@ import pytest
 from p2pledger.client.drafts import Draft
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import load_all
+from tests.privacy.harness.custodian import set_read_only
 from tests.support.consents import KINDS, actors, also, consent, data, deny, labels, permit, purposes
 from tests.unit.gateway.place import Place, ids, observation, place_in
 
@@ -55,6 +56,16 @@ async def test_a_consent_counts_once_its_patient_has_signed(place: Place) -> Non
     await sign(place, "ann", name)
     assert (await asked(place, "GET", f"Consent/{name}")).json()["status"] == "inactive"
     assert (await place.get("Observation?patient=ann")).status_code == 403
+
+
+async def test_a_signed_consent_has_its_card_while_the_database_takes_no_writes(place: Place) -> None:
+    ann, service = place.patient("ann"), place.running.directory.custodian
+    made = [(await asked(place, "POST", "Consent", KINDS[kind])).json()["id"] for kind in ("treatment", "research")]
+    await sign(place, "ann", made[0])
+    for is_read_only in (True, False):
+        set_read_only(place.home.layout.office_tables, is_read_only=is_read_only)
+        for cards in (await service.cards(ann.did), (await service.chart(ann.did)).cards):
+            assert {one.consent_id.hex() for one in cards} == {made[0]}
 
 
 async def test_a_changed_consent_ends_the_earlier_one(place: Place) -> None:
