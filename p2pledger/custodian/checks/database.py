@@ -101,8 +101,9 @@ def _check_this_machine(health: Checkup, home: Home) -> None:
         tables = open_tables(home, custodian_of(home))
         require_same_records(home, tables)
         if waiting := spool.waiting(tables):
+            held = counted(waiting, "log entry or staff list", "log entries or staff lists")
             health.note(
-                f"only this machine has {counted(waiting, 'change')} from an outage of the database",
+                f"only this machine has {held} from an outage of the database",
                 f"keep its vault service running, and keep {home.layout.spool}, which no backup has",
             )
     except (ConfigError, StoreError) as error:
