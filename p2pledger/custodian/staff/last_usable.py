@@ -25,8 +25,9 @@ TEXT, RULES, UNUSABLE_SINCE = b"text", b"rules", b"unusable since"
 STAMP = b"read at"
 """The row with a decimal number that is higher for a newer list."""
 _NAMES = TEXT, RULES, UNUSABLE_SINCE, STAMP
-_REDO_SUBJECTS = {TABLE: (TEXT, RULES, STAMP), "failed staff export": (UNUSABLE_SINCE,)}
-"""They are apart, so that noting a failure in a restored database cannot replace a newer list in the redo log."""
+_LIST_NAMES = TEXT, RULES, STAMP
+_FAILURE = "failed staff export"
+"""The redo log's subject for `UNUSABLE_SINCE`. It is apart, so that noting a failure cannot replace a newer list."""
 
 ListRows = Mapping[bytes, bytes]
 
@@ -93,9 +94,10 @@ class LastUsableList:
             # Look only now, so that a write which has waited stores no older list.
             spooled, unsaved, stored = _spooled(tables), self._unsaved, rows.get_many(TABLE, _NAMES)
             rows.put(TABLE, new := _applied(stored, spooled, unsaved))
-            for subject, names in _REDO_SUBJECTS.items():
-                if any(new.get(name) != stored.get(name) for name in names):
-                    tables.redo_log.add(rows, subject, [(TABLE, name, new.get(name)) for name in names])
+            if any(new.get(name) != stored.get(name) for name in _LIST_NAMES):
+                tables.redo_log.add(rows, TABLE, [(TABLE, name, new.get(name)) for name in _LIST_NAMES])
+            if new != stored:  # Also with every list, because release 0.4.0 ends a failure without an entry.
+                tables.redo_log.add(rows, _FAILURE, [(TABLE, UNUSABLE_SINCE, new.get(UNUSABLE_SINCE))])
         self._forget(unsaved)
         if spooled is not None:
             with suppress(StoreError), tables.local.transaction() as local:  # Saving it twice changes nothing.

@@ -11,6 +11,7 @@ from obstore.store import MemoryStore
 
 from p2pledger.custodian.scim.server import scim_app
 from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.staff.last_usable import TABLE, UNUSABLE_SINCE
 from p2pledger.custodian.staff.list_file import FALLBACK_MS
 from p2pledger.custodian.staff.pushed import PushedStore, is_valid_token, issue_token
 from p2pledger.home.store_settings import Location
@@ -123,6 +124,19 @@ def test_a_broken_export_is_bridged_with_the_newest_list_after_a_dump_was_loaded
     dump = break_export_after(lambda: postgres.dump(where["server"].schema), machine(tmp_path / "a", **where))
     postgres.restore(dump)
     assert_newer_list(machine(tmp_path / place, **where))
+
+
+def test_a_failure_that_release_0_4_0_has_ended_does_not_come_back_with_a_restore(tmp_path):
+    file, provider = tmp_path / "office.db", machine(tmp_path)
+    backup = break_export_after(file.read_bytes, provider)
+    provider.staff_list.write_text("subject,role,until\nlater,nurse,\n")
+    provider.tables.put(TABLE, {UNUSABLE_SINCE: b""})  # That release is the first to read the corrected file.
+    assert provider.may("later")
+    provider.tables.redo_log.flush()
+    provider.staff_list.write_text("")
+    file.write_bytes(backup)
+    restored = machine(tmp_path)
+    assert [*restored.reader.usable(restored.staff_list, restored.tables, 2 * FALLBACK_MS).contracts] == ["later"]
 
 
 def test_a_restored_database_that_takes_no_writes_locks_nobody_out_and_catches_up(tmp_path):
