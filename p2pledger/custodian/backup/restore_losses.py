@@ -44,9 +44,15 @@ from p2pledger.custodian.staff.identity_rows import DEVICES, Enrolled
 from p2pledger.custodian.staff.last_usable import TABLE as LAST_USABLE
 from p2pledger.custodian.staff.last_usable import TEXT
 from p2pledger.custodian.staff.list_file import StaffListReader, read_staff_file
+from p2pledger.custodian.staff.list_rows import folded_subject
 from p2pledger.custodian.staff.registration import TABLE as STAFF
 from p2pledger.custodian.staff.staff_list import StaffList
-from p2pledger.custodian.staff.withdrawn_rights import has_withdrawn_rights, overruled_subjects, trust_list
+from p2pledger.custodian.staff.withdrawn_rights import (
+    found_suspended,
+    has_withdrawn_rights,
+    overruled_subjects,
+    trust_list,
+)
 from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent, load_all
@@ -345,7 +351,10 @@ def _lost_departures(tables: Tables, file: Path, identities: Sequence[Identity],
     """Find people whom the chain has suspended, and whom the restored staff list lets in again."""
     suspended = {one.did for one in identities if one.is_suspended}
     people = ((name.decode(), decode(Enrolled, data, ROW_BYTES_MAX)) for name, data in tables.all(STAFF))
-    if not (subjects := [subject for subject, one in people if one.did in suspended and not one.is_suspended]):
+    subjects = [subject for subject, one in people if one.did in suspended and not one.is_suspended]
+    others = {subject for subject, dids in found_suspended(tables).items() if suspended.issuperset(dids)}
+    subjects += others - {*map(folded_subject, subjects)}
+    if not subjects:
         return
     try:
         staff = read_staff_file(file, tables)
@@ -354,7 +363,8 @@ def _lost_departures(tables: Tables, file: Path, identities: Sequence[Identity],
         pass  # The last usable list is in force, which is as old as the backup.
     if subjects:
         what = f"the staff list still has {counted(len(subjects), 'person', 'people')} whom the chain has suspended"
-        yield Loss(what, STAFF_LIST.remedy, is_urgent=True, items=sorted(subjects))
+        remedy = f"{STAFF_LIST.remedy}. For somebody who has come back, run 'p2pledger identity resume'"
+        yield Loss(what, remedy, is_urgent=True, items=sorted(subjects))
 
 
 def _withdrawn_rights(tables: Tables, file: Path, now_ms: int) -> Iterator[Loss]:

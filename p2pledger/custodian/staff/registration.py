@@ -1,5 +1,6 @@
 """Keep the chain in step with the staff list: register people when they sign in, and suspend those who leave."""
 
+import dataclasses
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -26,7 +27,7 @@ from p2pledger.custodian.staff.list_report import report_on
 from p2pledger.custodian.staff.list_rows import folded_subject
 from p2pledger.custodian.staff.spooled_staff import SpooledStaff
 from p2pledger.custodian.staff.staff_list import GATEWAY, ListedPerson
-from p2pledger.custodian.staff.withdrawn_rights import require_compared, require_not_withdrawn
+from p2pledger.custodian.staff.withdrawn_rights import awaits_comparison, require_compared, require_not_withdrawn
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.identity.directory import (
@@ -37,6 +38,7 @@ from p2pledger.health.identity.directory import (
     decode_identity,
     identity_by_key,
 )
+from p2pledger.health.vocabulary import Role
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable
@@ -181,8 +183,23 @@ class Staff:
                 raise Rejected(Code.E_NOT_FOUND, "this person is on the staff list, but is not registered yet")
             if known.is_suspended:
                 known = await self._resume(request.subject, known)
+            if (role := await self._role_in_emergency(known, employee)) is not None:
+                return EnrolledReply(known.did, role, Millis(now_ms + _DEFERRED_RECHECK_MS), True)
             until_ms = await self._update_credential(request.subject, known, employee, now_ms)
         return EnrolledReply(known.did, employee.role, Millis(until_ms), employee.emergency is not None)
+
+    async def _role_in_emergency(self, known: Enrolled, employee: ListedPerson) -> Role | None:
+        """Return the chain's role if only the comparison can tell whether a restored list has the newer one.
+
+        Somebody whom both let break the glass must not wait for that, so they keep the chain's role meanwhile.
+        """
+        if known.emergency != OUTDATED or known.role is None or known.role == employee.role:
+            return None
+        if employee.emergency is None or not await awaits_comparison(self.tables):
+            return None
+        credentials = StaffCredentials(self.ledger, self.wallet.custodian)
+        as_on_chain = dataclasses.replace(employee, role=known.role)
+        return None if await credentials.is_withdrawn(known.did, as_on_chain) else known.role
 
     async def _changes_stored(self, request: Enrol, known: Enrolled | None, employee: ListedPerson) -> bool:
         """Return whether a sign-in would change a row of the database. A first registration can wait in the spool."""

@@ -35,6 +35,8 @@ from p2pledger.service.database.restores import BackupMark
 from p2pledger.wallet.keyring import Custodian
 
 _TABLE = "withdrawn staff rights"
+_SUSPENDED = "staff suspended after a restore"
+"""The dids of each person who could otherwise admit a new device. They count only while they stay suspended."""
 
 
 class WithdrawnRights(Record, frozen=True):
@@ -71,11 +73,17 @@ def overruled_subjects(rows: Rows, staff: StaffList, now_ms: int) -> list[str]:
 
 def has_withdrawn_rights(rows: Rows) -> bool:
     """Return whether the chain overrules any entry that a restored list may have."""
-    return rows.has_any(_TABLE)
+    return rows.has_any(_TABLE) or rows.has_any(_SUSPENDED)
+
+
+def found_suspended(tables: Tables) -> dict[str, tuple[bytes, ...]]:
+    """Return the dids of the people whom a restored list lets break the glass, although they were suspended."""
+    return {name.decode(): decode(tuple[bytes, ...], data, ROW_BYTES_MAX) for name, data in tables.all(_SUSPENDED)}
 
 
 def trust_list(rows: Rows) -> None:
     """Let the staff list decide about everybody again."""
+    rows.delete(_SUSPENDED, [name for name, _ in rows.all(_SUSPENDED)])
     if names := [name for name, _ in rows.all(_TABLE)]:
         rows.delete(_TABLE, names)
         rows.put(REVISION, {b"": secrets.token_bytes(16)})
@@ -91,13 +99,18 @@ async def require_not_withdrawn(
 
 async def require_compared(tables: Tables) -> None:
     """Raise Rejected(E_ROLE) if the database is from a backup, and has yet to be compared with the chain."""
+    if await awaits_comparison(tables):
+        raise Rejected(Code.E_ROLE, "the chain has withdrawn a right that the restored staff list gives this person")
 
-    def is_uncompared() -> bool:
+
+async def awaits_comparison(tables: Tables) -> bool:
+    """Return whether the database is from a backup, and has yet to be compared with the chain."""
+
+    def is_marked() -> bool:
         with tables.reading() as rows:
             return rows.backup_mark() is not None
 
-    if await trio.to_thread.run_sync(is_uncompared):
-        raise Rejected(Code.E_ROLE, "the chain has withdrawn a right that the restored staff list gives this person")
+    return await trio.to_thread.run_sync(is_marked)
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,8 +140,9 @@ class StaffOnChain:
             if (newest := self._newest(held)) is not None and newest.valid_from_ms + BACKDATE_MS >= since.time_ms:
                 has_lost_role = any(one.role == listed.role and self._end(one) > since.height for one in held)
                 role, may_break = newest.role if has_lost_role or keeps_role else role, may_break_glass(newest)
-            # With the right to break the glass, somebody who has left could admit a new device.
-            rights = WithdrawnRights(listed.role, role, may_break and not self._has_left(rows, subject, held))
+            if listed.emergency is not None and (dids := self._suspended(rows, subject, held)):
+                rows.put(_SUSPENDED, {folded_subject(subject).encode(): encode(dids)})
+            rights = WithdrawnRights(listed.role, role, may_break)
             if rights.applied_to(listed) != listed:
                 found[folded_subject(subject).encode()] = encode(rights)
         if found:
@@ -153,11 +167,11 @@ class StaffOnChain:
             if own := [held for group in groups for held in by_holder[group]]:
                 yield subject, own
 
-    def _has_left(self, rows: Rows, subject: str, held: Sequence[Credential]) -> bool:
-        """Return whether all that a person still has is suspended, and the database knows nothing of that."""
-        person, remaining = enrolment_of(rows, subject), [one for one in held if not self._end(one)]
-        is_suspended = bool(remaining) and all(self.identities[one.subject].is_suspended for one in remaining)
-        return is_suspended and (person is None or not person.is_suspended)
+    def _suspended(self, rows: Rows, subject: str, held: Sequence[Credential]) -> tuple[bytes, ...]:
+        """Return the dids that a person still has, if all are suspended and the database knows nothing of that."""
+        person, dids = enrolment_of(rows, subject), sorted({one.subject for one in held if not self._end(one)})
+        is_known = person is not None and person.is_suspended
+        return tuple(dids) if not is_known and all(self.identities[did].is_suspended for did in dids) else ()
 
     def _correct_devices(self, rows: Rows, subject: str) -> None:
         """End the devices whose keys the chain has revoked. The consoles go by the database for much of their work."""

@@ -18,9 +18,10 @@ from msgspec.structs import replace
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.staff.credentials import StaffCredentials
 from p2pledger.custodian.staff.identity_rows import DEVICES, SHIFT_MS, StaffDevice
+from p2pledger.custodian.staff.list_rows import folded_subject
 from p2pledger.custodian.staff.registration import CHECK_EVERY_S
 from p2pledger.custodian.staff.staff_list import ListedPerson
-from p2pledger.custodian.staff.withdrawn_rights import require_not_withdrawn
+from p2pledger.custodian.staff.withdrawn_rights import found_suspended, require_not_withdrawn
 from p2pledger.health import state_keys
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.identity.stolen_keys import KeyRevoke
@@ -122,6 +123,7 @@ class StaffDevices:
             raise Rejected(Code.E_ROLE, "only clinicians who may break the glass can admit their own device")
         if not person.has_fresh_factor(time.time()):
             raise Rejected(Code.E_COSIGNERS, "sign in again with your second factor first")
+        await self._require_not_suspended(person.subject)
         async with self._changing(person.subject):
             own = await self.of(person.subject)
             device = next((one for one in own if one.account == account and one.state == "waiting"), None)
@@ -135,6 +137,13 @@ class StaffDevices:
         # The limit must not stop an emergency, so the oldest of these devices make room.
         for oldest in [one for one in own if one.state == "shift"][: 1 - APPROVED_MAX]:
             await self.end(person.subject, oldest.account, "")
+
+    async def _require_not_suspended(self, subject: str) -> None:
+        """Refuse somebody who may be listed only because of a restore, until they are resumed."""
+        found = await trio.to_thread.run_sync(found_suspended, self._employer.tables)
+        dids = found.get(folded_subject(subject), ())
+        if dids and all([await self._employer.is_suspended(did) for did in dids]):
+            raise Rejected(Code.E_SUSPENDED, "you are suspended; ask an operator to resume you or approve this device")
 
     async def end(self, subject: str, account: bytes, operator: str) -> None:
         """Revoke a device's key from the next block on, or reject a device that is still waiting for approval."""

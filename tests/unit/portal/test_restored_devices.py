@@ -5,8 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from p2pledger.custodian.staff.registration import Staff
+from p2pledger.health.identity.directory import IdentityResume
 from p2pledger.primitives.errors import Rejected
-from tests.unit.gateway.people.test_naming import later
+from tests.unit.gateway.people.test_naming import did_of, later
 from tests.unit.gateway.people.test_restored_patients import Restorable
 from tests.unit.gateway.place import observation
 from tests.unit.portal.test_meeting_patients import call
@@ -42,3 +43,6 @@ async def test_an_ended_device_stays_ended_and_only_those_who_stayed_admit_anoth
         with pytest.raises(Rejected, match="not approved"):
             await devices.require_approved("dr-weber", old.account, "physician")
         assert await admits(consoles.new_key()) != has_left
+        if has_left:
+            await employer.ledger().submit(IdentityResume(did_of(place, "dr-weber")))
+            assert await admits(consoles.new_key())

@@ -4,12 +4,15 @@ import shutil
 
 import pytest
 
-from p2pledger.custodian.backup.restore_losses import _withdrawn_rights, accept_losses
+from p2pledger.custodian.backup.restore_comparison import identities_of
+from p2pledger.custodian.backup.restore_losses import _lost_departures, _withdrawn_rights, accept_losses
 from p2pledger.health.identity.credentials import credentials_of
+from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.primitives.errors import InvalidInput
 from tests.unit.gateway.enrolling import hospital_in
 from tests.unit.gateway.people.test_naming import did_of, later
 from tests.unit.gateway.people.test_restored_patients import Restorable
+from tests.unit.gateway.people.test_staff_readers import as_hospital
 
 pytestmark = pytest.mark.slow
 BACKED_UP = "physician,,er"
@@ -148,6 +151,41 @@ async def test_a_current_file_takes_the_role_of_somebody_who_first_signed_in_aft
     weber.lists("clerk,,")
     weber.compare()
     assert await weber.rights() == (False, False, ["clerk"])
+
+
+async def test_a_promotion_of_somebody_whom_the_database_has_lost_never_costs_the_glass(weber):
+    weber.hospital.has("ann")
+    weber.lists("nurse,,er\ndr-roth,physician,,")
+    assert (await weber.place.get("Observation?patient=ann", "dr-roth")).status_code == 200
+    weber.back_up()
+    await weber.rights()
+    weber.restore()
+    weber.lists(BACKED_UP)
+    assert (await weber.breaks_glass(), await weber.rights()) == (True, (True, True, ["nurse"])), "not yet compared"
+    weber.compare()
+    later(weber.place)
+    assert (await weber.breaks_glass(), await weber.rights()) == (True, (True, True, ["physician"]))
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_somebody_who_is_resumed_after_a_restore_breaks_the_glass_at_once(weber, is_lost):
+    place = weber.place
+    weber.hospital.has("ann")
+    weber.lists(f"{BACKED_UP}\ndr-roth,physician,,")
+    assert (await place.get("Observation?patient=ann", "dr-roth" if is_lost else "dr-weber")).status_code == 200
+    weber.back_up()
+    await weber.rights()
+    await as_hospital(place, IdentitySuspend(did := did_of(place, "dr-weber")))
+    weber.restore()
+    weber.compare()
+    identities = [*identities_of(place.home.card.organisation, place.chain.state)]
+    (loss,) = _lost_departures(place.tables, place.folder / "staff.csv", identities, place.chain.now_ms)
+    assert (loss.items, "identity resume" in loss.remedy) == (["dr-weber"], True)
+    later(place)
+    assert not await weber.breaks_glass()
+    await as_hospital(place, IdentityResume(did))
+    later(place)
+    assert (await weber.breaks_glass(), weber.reported()) == (True, [])
 
 
 async def test_the_losses_cannot_be_accepted_while_that_would_trust_a_fallback_from_the_backup(weber):
