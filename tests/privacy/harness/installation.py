@@ -1,5 +1,6 @@
 """Everything that one case runs on: the chain, one or two hospitals, and an identity provider."""
 
+import math
 import shutil
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import asdict, replace
@@ -189,9 +190,16 @@ class Installation:
     async def settle_journals(self) -> set[bytes]:
         """Give our gateways the time to send their journals. Return the accesses that they have listed for review."""
         ours = [one.parent for one in self._folder.glob("gateway-*/gateway.db") if THEIRS not in one.parent.name]
-        for wait_s in (_NEW_NONCE_S, *[_QUOTA_WINDOW_S] * bool(self.state.over_quota)):
-            if any(gateway.journal_of(one, self.custodians[OURS])[0] for one in ours):
+
+        def waiting() -> int:
+            return sum(gateway.journal_of(one, self.custodians[OURS])[0] for one in ours)
+
+        for first_s in (_NEW_NONCE_S, *[_QUOTA_WINDOW_S] * bool(self.state.over_quota)):
+            wait_s, before = first_s, math.inf
+            # Two gateways can choose the same new nonce again. One of them succeeds, so each round must make progress.
+            while 0 < (now := waiting()) < before:
                 await _wait(wait_s)
+                wait_s, before = _NEW_NONCE_S, now
         return {access for one in ours for access in gateway.journal_of(one, self.custodians[OURS])[1]}
 
     def keys_of(self, subject: str) -> Persona:

@@ -12,6 +12,8 @@ from tests.privacy.oracle.records import Record
 from tests.privacy.oracle.state import PARTIAL_OUTAGES
 from tests.privacy.oracle.transcript import Exchange, Reply
 
+_JOURNAL_ROUND_S = 1.0
+
 
 def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     query = exchange.query
@@ -122,6 +124,16 @@ def _may_not_know(judge: Judge, exchange: Exchange, chart: str) -> bool:
     return any(one.chart == chart and one not in known for one in exchange.state.consents)
 
 
+def _refusals_due(judge: Judge, exchange: Exchange, chart: str) -> int:
+    """Count the refused reads of her records that the journal's next round, perhaps at this very instant, will log."""
+    hers = {one.name for one in exchange.state.records if one.chart == chart}
+    return sum(
+        one.ask.caller == exchange.ask.caller and one.query.name in hers and one.status == 404
+        for one in judge.transcript.before(exchange)
+        if isinstance(one.query, queries.Read | queries.History) and one.end_s >= exchange.start_s - _JOURNAL_ROUND_S
+    )
+
+
 def _list(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     caller, state, total = exchange.ask.caller, exchange.state, exchange.replies[0].documents[0].get("total")
     if total is not None and state.outages.isdisjoint(PARTIAL_OUTAGES) and total < len(_due(judge, exchange)):
@@ -142,7 +154,9 @@ def _list(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         now = [
             x for x in lines if x.reader == caller.subject and exchange.start_s - 0.002 <= x.time_s <= exchange.end_s
         ]
-        if _may_not_know(judge, exchange, chart):  # Then the chain is asked, and logs its refusal.
+        # Without a copy, the chain is asked and logs its refusal. Earlier reads' refusals are not the list's either.
+        refusals = sum(not one.is_allowed for one in now)
+        if _may_not_know(judge, exchange, chart) or refusals <= _refusals_due(judge, exchange, chart):
             now = [one for one in now if one.is_allowed]
         is_closed = all(one.is_closed(caller, chart) for one in judge.views(exchange))
         if is_closed and (details or (now and exchange.end_s == exchange.start_s)):
