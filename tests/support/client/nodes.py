@@ -65,6 +65,7 @@ from p2pledger.network.status_api import ValidatorStatus
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.merged_consents import bare_consents, consent_state, merged_consents
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
+from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
@@ -85,6 +86,7 @@ class HonestNode:
         self.chain = chain
         self.submitted: list[bytes] = []
         self.unindexed: dict[tuple[bytes, int], Executed] = {}
+        self._highest: dict[bytes, int] = {}
         """Receipts of registrations that were refused, and so have used no nonce."""
         self.open = 0
         self.open_most = 0
@@ -213,7 +215,11 @@ class HonestNode:
         """What a node's client port answers without a task: here SubmitMany alone, in two replies."""
         if not isinstance(request, SubmitMany):
             return False
+        # A node admits a whole request before it executes any of it.
+        senders = {parse(data).body.sender for data in request.transactions}
+        self._highest = {sender: self.nonces(sender).highest for sender in senders}
         outcomes = [self.outcome(place, data) for place, data in enumerate(request.transactions)]
+        self._highest = {}
         self.chain.tick()
         half = len(outcomes) // 2
         for some, is_last in ((outcomes[:half], False), (outcomes[half:], True)):
@@ -227,7 +233,8 @@ class HonestNode:
         self.submitted.append(data)
         sender, nonce = transaction.body.sender, transaction.body.nonce
         if not self.nonces(sender).is_used(nonce):
-            if self.nonces(sender).use(nonce) is None and (sender, nonce) not in self.chain.receipts:
+            is_ahead = nonce > self._highest.get(sender, nonce) + limits.NONCE_WINDOW
+            if (is_ahead or self.nonces(sender).use(nonce) is None) and (sender, nonce) not in self.chain.receipts:
                 return place, Rejected(Code.E_NONCE, f"nonce {nonce} is outside the window")
             self.chain.run(data)
         executed = self.chain.receipts[sender, nonce]

@@ -75,9 +75,12 @@ class LateReports:
     async def _keep(self, replaced: Transaction, requester: Requester, request: Request, access_id: bytes) -> None:
         """Journal the request. It takes over an expired transaction's nonce, because the chain refuses a large gap."""
         ledger, body = self.directory.ledger, replaced.body
-        is_free = body.sender == requester.keys.account and body.expires_ms < ledger.time.now_ms()
+        nonce = None
+        if body.sender == requester.keys.account and body.nonce != NO_NONCE:
+            has_expired = body.expires_ms < ledger.time.now_ms()
+            nonce = body.nonce if has_expired else await self.decisions.nonce_in_gap(requester, body.nonce)
         request = with_access_id(request, access_id, requester, ledger.founding.chain)
-        await self.decisions.journal(requester, request, body.nonce if is_free and body.nonce != NO_NONCE else None)
+        await self.decisions.journal(requester, request, nonce)
 
     async def _reader(self, entry: JournalEntry) -> Requester | None:
         """Return the original reader, registering them if the outage prevented it, or None if they cannot send."""

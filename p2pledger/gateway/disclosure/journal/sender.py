@@ -1,9 +1,11 @@
 """Send the journalled accesses as soon as the chain moves again, until the patient's log has each of them."""
 
 import math
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import groupby
 
 import structlog
 
@@ -18,6 +20,7 @@ from p2pledger.gateway.disclosure.journal.late_reports import LateReports, repor
 from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operation_of, signed_ms
 from p2pledger.gateway.disclosure.journal.store import Backlog, Journal, JournalEntry
 from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.service.http.errors import RequestError
@@ -27,6 +30,8 @@ SEND_AGAIN_S = 1.0
 _TURN_S = 0.25
 """How long an urgent round waits for another process's turn before it starts again."""
 _BATCH_SIZE = 256
+_NONCE_SPAN = limits.NONCE_WINDOW * 3 // 4
+"""How far apart one reader's nonces may be in a batch. A node admits only those within a window of the last used."""
 _RETRY_MS = 600_000
 """How long after it was signed a failed access is signed again. Each failure counts against the reader's quota."""
 _NONCE_RETRY_MS = 20_000
@@ -137,6 +142,19 @@ def _without_later(waiting: Sequence[JournalEntry], unregistered: set[AccountKey
     return [one for one in waiting if one.transaction.body.nonce < held_from.get(one.transaction.body.sender, math.inf)]
 
 
+def _batches(waiting: Sequence[JournalEntry]) -> Iterator[list[JournalEntry]]:
+    """Split accesses, sorted by sender and nonce, into batches that a node admits one after the other."""
+    waves = defaultdict[int, list[JournalEntry]](list)
+    for _, entries in groupby(waiting, lambda one: one.transaction.body.sender):
+        wave, limit = 0, 0
+        for entry in entries:
+            if (nonce := entry.transaction.body.nonce) >= limit:
+                wave, limit = wave + 1, nonce + _NONCE_SPAN
+            waves[wave].append(entry)
+    for some in waves.values():
+        yield from (some[start : start + _BATCH_SIZE] for start in range(0, len(some), _BATCH_SIZE))
+
+
 @dataclass(frozen=True, slots=True)
 class _Settlement:
     """Sends one round of journalled accesses, and decides what becomes of each."""
@@ -158,23 +176,24 @@ class _Settlement:
 
     async def send(self, waiting: Sequence[JournalEntry]) -> bool:
         """Submit accesses in batches, and return whether the chain answered for all of them."""
-        is_done = True
-        for start in range(0, len(waiting), _BATCH_SIZE):
-            part = waiting[start : start + _BATCH_SIZE]
+        undecided = set[AccountKey]()  # These readers' later accesses would be refused as too far ahead.
+        for batch in _batches(waiting):
+            if not (part := [one for one in batch if one.transaction.body.sender not in undecided]):
+                continue
             outcomes = await self.ledger.send_all([one.transaction.data for one in part])
             self._logs.clear()
             results = list(zip(part, outcomes, strict=True))
             await self.backlog.drop([entry for entry, outcome in results if _is_finished(entry, outcome)])
             for entry, outcome in results:
                 if isinstance(outcome, Unavailable):
-                    is_done = False
+                    undecided.add(entry.transaction.body.sender)
                 elif not _is_finished(entry, outcome):
                     try:
                         await self._settle(entry, outcome)
                     except Rejected as error:  # One patient or reader must not hold up all the others.
                         shown = sum(one.is_shown for one in self.backlog.entries)
                         _log.warning("journal_not_sent", waiting=shown, code=error.code.name)
-        return is_done
+        return not undecided
 
     async def _settle(self, entry: JournalEntry, outcome: Outcome) -> None:
         """Remove an access that is logged, replace one that never will be, and leave any other waiting."""

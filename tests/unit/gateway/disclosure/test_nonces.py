@@ -1,14 +1,16 @@
-"""Somebody comes back to a gateway after much reading at another one of the hospital (F-72)."""
+"""A reader's nonces, after much reading at another gateway of the hospital (F-72) or during an outage."""
 
 import pytest
 
 from p2pledger.chain.transaction import sign
+from p2pledger.client.nonces import LANES
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.folder import STAFF
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.limits import NONCE_WINDOW
 from p2pledger.wallet.consents import revoke_consent
+from tests.unit.gateway.disclosure.test_late_reports import send_journal
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.sources.test_overlay import HIV
 
@@ -50,3 +52,43 @@ async def test_a_denial_with_such_a_number_is_signed_again(place: Place) -> None
         await send_once(running.directory.custodian, running.ledger, running.journal, decisions=running.decisions)
         assert [line.decision for line in place.log("ann")] == logged
     assert len(running.journal) == 0
+
+
+async def read_in_outage(place: Place, count: int) -> None:
+    """Leave this many accesses of one reader in the journal, after one that is logged. The outage goes on."""
+    place.patient("ann", observation("pulse"), observation("virus", **HIV))
+    place.consent("ann")
+    await place.get("Observation/pulse")
+    place.node.is_stuck = place.running.decisions.is_degraded = True
+    for _ in range(count):
+        assert (await place.get("Observation/pulse")).status_code == 200
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_a_backlog_that_is_longer_than_the_window_is_logged_as_it_was_signed(place: Place) -> None:
+    await read_in_outage(place, count := 2 * NONCE_WINDOW // LANES + 5)
+    place.chain.now_ms += 60_000
+    await send_journal(place, rounds=1)
+    assert len(place.running.journal) == count
+    place.node.is_stuck, signed = False, {one.transaction.data for one in place.running.journal.waiting()}
+    place.node.submitted.clear()
+    await send_journal(place, rounds=1)
+    assert (len(place.log("ann")), len(place.running.journal)) == (1 + count, 0)
+    assert sorted(place.node.submitted) == sorted(signed)
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_a_backlog_behind_a_gap_in_the_nonces_is_signed_again_before_the_gap(place: Place) -> None:
+    """Otherwise it would wait for ever, and the reader's new requests would be numbered behind it and be refused."""
+    await read_in_outage(place, (gap := NONCE_WINDOW // LANES + 2) + 5)
+    assert (await place.get("Observation/virus")).status_code == 404
+    backlog = await place.running.journal.backlog()
+    await backlog.drop(backlog.entries[:gap])
+    place.node.is_stuck = False
+    place.chain.now_ms += 60_000
+    place.chain.tick()
+    await send_journal(place, rounds=2)
+    assert sorted(line.decision for line in place.log("ann")) == [*[Code.OK] * 6, Code.E_LABEL]
+    place.running.decisions.is_degraded = False
+    assert (await place.get("Observation/pulse")).status_code == 200
+    assert (len(place.log("ann")), len(place.running.journal)) == (8, 0)
