@@ -14,12 +14,16 @@ import trio
 
 from p2pledger.chain.transaction import parse
 from p2pledger.client.ledger import Outcome
+from p2pledger.client.nonces import LANES, Lane
 from p2pledger.gateway.concurrency import gather
+from p2pledger.primitives.errors import Unavailable
 
 T = TypeVar("T")
 Submit: TypeAlias = Callable[[Sequence[bytes]], Awaitable[list[Outcome]]]
 TASKS_MAX = 200
-"""The most patients in one round. Two transactions for each still fit into one request to a node."""
+"""The most patients in one round."""
+_NONCE_SPAN = Lane.width * LANES
+"""How far apart the nonces of one submission may be. A node admits only those within a window of the last used."""
 
 
 @dataclass(slots=True)
@@ -37,9 +41,7 @@ class _Round:
     async def decide(self) -> None:
         await self.is_complete.wait()
         if self.submit is not None:
-            # A nonce that executes after a much higher one has left the window.
-            ordered = sorted(self.signed, key=lambda data: parse(data).body.nonce)
-            self.outcomes = dict(zip(ordered, await self.submit(ordered), strict=True))
+            self.outcomes = await _in_waves(self.signed, self.submit)
         self.is_decided.set()
 
 
@@ -79,12 +81,26 @@ async def send(signed: Sequence[bytes], submit: Submit) -> list[Outcome]:
     """Submit transactions with those of the current task's round, or at once if it takes part in none."""
     member = _membership.get()
     if member is None or (shared := member.round) is None:
-        return await submit(signed)
+        outcomes = await _in_waves(signed, submit)
+        return [outcomes[data] for data in signed]
     shared.signed += signed
     shared.submit = submit
     leave()
     await shared.is_decided.wait()
     return [shared.outcomes[data] for data in signed]
+
+
+async def _in_waves(signed: Sequence[bytes], submit: Submit) -> dict[bytes, Outcome]:
+    """Submit one reader's transactions in the order of their nonces, as many at a time as a node admits."""
+    nonces, outcomes = {data: parse(data).body.nonce for data in signed}, dict[bytes, Outcome]()
+    left = sorted(nonces, key=nonces.__getitem__)  # A nonce that executes after a much higher one has left the window.
+    while left:
+        wave = [data for data in left if nonces[data] < nonces[left[0]] + _NONCE_SPAN]
+        outcomes.update(zip(wave, await submit(wave), strict=True))
+        left = left[len(wave) :]
+        if isinstance(last := outcomes[wave[-1]], Unavailable):  # The others would be refused as too far ahead.
+            return outcomes | dict.fromkeys(left, last)
+    return outcomes
 
 
 def leave() -> None:

@@ -86,8 +86,8 @@ class HonestNode:
         self.chain = chain
         self.submitted: list[bytes] = []
         self.unindexed: dict[tuple[bytes, int], Executed] = {}
-        self._highest: dict[bytes, int] = {}
         """Receipts of registrations that were refused, and so have used no nonce."""
+        self._highest: dict[bytes, int] = {}
         self.open = 0
         self.open_most = 0
         self.page_bytes = 2**30

@@ -1,18 +1,24 @@
-"""A reader's nonces, after much reading at another gateway of the hospital (F-72) or during an outage."""
+"""A reader's nonces, after much reading at another gateway of the hospital (F-72), in an outage or for a long list."""
+
+from collections.abc import Sequence
 
 import pytest
 
 from p2pledger.chain.transaction import sign
+from p2pledger.client.ledger import Outcome
 from p2pledger.client.nonces import LANES
 from p2pledger.gateway.disclosure.journal.sender import send_once
+from p2pledger.gateway.disclosure.rounds import send
 from p2pledger.gateway.folder import STAFF
 from p2pledger.gateway.people.staff_keys import StaffKeys
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.limits import NONCE_WINDOW
 from p2pledger.wallet.consents import revoke_consent
 from tests.unit.gateway.disclosure.test_late_reports import send_journal
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.sources.test_overlay import HIV
+from tests.unit.gateway.ward import WARD, admit, found, rounds, warnings
 
 pytestmark = pytest.mark.slow
 
@@ -92,3 +98,30 @@ async def test_a_backlog_behind_a_gap_in_the_nonces_is_signed_again_before_the_g
     place.running.decisions.is_degraded = False
     assert (await place.get("Observation/pulse")).status_code == 200
     assert (len(place.log("ann")), len(place.running.journal)) == (8, 0)
+
+
+@pytest.mark.slow
+async def test_a_list_of_more_patients_than_the_window_has_nonces_for_is_complete(place: Place) -> None:
+    await place.get("Location")  # The reader's first request registers her on the chain.
+    names = [f"p{number:03}" for number in range(NONCE_WINDOW // LANES + 30)]
+    for name in names:
+        admit(place, name)
+    before = rounds(place)
+    answer = await place.get(f"{WARD}&_count={len(names)}")
+    assert (found(answer), warnings(answer)) == ([f"stay-{name}" for name in names], [])
+    assert ({len(place.log(name)) for name in names}, rounds(place) - before) == ({1}, 2)
+
+
+async def test_a_long_submission_waits_only_once_for_a_chain_that_does_not_decide(place: Place) -> None:
+    key, chain, sent = SigningKey(bytes(32)), place.chain, list[Sequence[bytes]]()
+    signed = [
+        sign(chain.chain, key, nonce, chain.now_ms, [revoke_consent(bytes(16))])
+        for nonce in (1 + NONCE_WINDOW, 1, 1 + LANES)
+    ]
+
+    async def submit(wave: Sequence[bytes]) -> list[Outcome]:
+        sent.append(wave)
+        return [Unavailable("no quorum")] * len(wave)
+
+    assert [type(one) for one in await send(signed, submit)] == [Unavailable] * 3
+    assert sent == [signed[1:]]
