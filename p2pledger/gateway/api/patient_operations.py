@@ -9,7 +9,13 @@ from starlette.routing import Route
 from p2pledger.gateway.api.handlers import Authenticate
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.ips import BUNDLE_PROFILE, COMPOSITION_PROFILE, summary_reply
-from p2pledger.gateway.api.responses.reply import FURTHER_NOTE, RESTORED_NOTE, HttpReply, with_note_warning
+from p2pledger.gateway.api.responses.reply import (
+    FURTHER_NOTE,
+    RESTORED_NOTE,
+    UNCHECKED_NOTES,
+    HttpReply,
+    with_note_warning,
+)
 from p2pledger.gateway.api.responses.resources import document_reply, emergency_summary_reply
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries, FoundSummary
 from p2pledger.gateway.operations.reads import Reads
@@ -48,6 +54,8 @@ class PatientOperations:
         else:
             reply = summary_reply(self.reads.urls, await self.reads.summary(query, patient, self.organisation))
         has_further = await self.emergency.could_open(query, patient) if found.has_none else found.has_further
+        if has_further is None:
+            return with_note_warning(reply, UNCHECKED_NOTES)
         return with_note_warning(reply, FURTHER_NOTE) if has_further else reply
 
     async def _pix(self, authenticate: Authenticate, request: Request) -> HttpReply:

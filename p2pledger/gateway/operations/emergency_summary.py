@@ -100,23 +100,22 @@ class EmergencySummaries:
         made_ms = made_ms and min(made_ms, Millis(query.now_ms))  # Her own device has dated it, perhaps in the future.
         return FoundSummary(released, any(one != chosen for one in allowed), made_ms, may_be_replaced)
 
-    async def could_open(self, query: RecordQuery, patient: str) -> bool:
+    async def could_open(self, query: RecordQuery, patient: str) -> bool | None:
         """Return whether the reader could open a summary after all, once reading the chart has recorded new merges.
 
-        The chart may have come from another hospital alone, so it does not show that she allows this. If only the
-        check of her consents fails, the reader is told of the summary.
+        The chart may have come from another hospital alone, so it does not show that she allows this. Return None if
+        the check fails. Her consents are checked even if she has no summary, so that a failure reveals none.
         """
-        directory, has_summary = self.directory, False
+        directory = self.directory
         with trio.move_on_after(REPLY_TIMEOUT_S), suppress(*_LINK_FAILURES):  # The chart is ready, and must be sent.
             pid = await directory.pid_for(patient, "BTG")
             noted = None if pid is None else await directory.custodian.emergency_notes(pid)
-            if pid is None or noted is None or not noted.pids:
+            if pid is None or noted is None:
                 return False
-            has_summary = True
             requester = requester_for(query, await directory.member(query.caller), directory, ACCESS_MS)
-            plans = await self._plans(requester, pid, noted.pids, None)
-            return any(request.should_allow for requests in plans.values() for request in requests)
-        return has_summary
+            plans = await self._plans(requester, pid, noted.pids or [pid], None)
+            return any(request.should_allow for one in noted.pids for request in plans[one])
+        return None
 
     async def _with_summaries(self, query: RecordQuery, requester: Requester, pid: bytes) -> EmergencyNotesReply:
         """Return those of a patient's identities that have a summary, newest first."""

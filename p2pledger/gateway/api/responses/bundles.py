@@ -9,9 +9,8 @@ from starlette.responses import Response
 
 from p2pledger.client.times import instant
 from p2pledger.gateway.api.responses.reply import (
-    FURTHER_NOTE,
+    NOTE_WARNINGS,
     NOTICE_HEADER,
-    RESTORED_NOTE,
     SENSITIVE_NOTICE,
     UNKNOWN_LABEL_WARNING,
     HttpReply,
@@ -152,7 +151,7 @@ def _batch_entry(answer: Response) -> bytes:
         fields["outcome"] = {"resourceType": "OperationOutcome", "issue": [issue]}
     if headers.get("warning") == UNKNOWN_LABEL_WARNING:
         fields["outcome"] = with_unknown_label()
-    if about_notes := [one for one in (RESTORED_NOTE, FURTHER_NOTE) if one in headers.get("warning", "")]:
+    if about_notes := [one for one in NOTE_WARNINGS if one in headers.get("warning", "")]:
         fields["outcome"] = {"resourceType": "OperationOutcome", "issue": issues_of(about_notes)}
     response = b'"response":' + json.dumps(fields).encode()
     return b"{" + (b'"resource":' + body + b"," if body else b"") + response + b"}"

@@ -22,6 +22,10 @@ RESTORED_NOTE = (
     "This emergency note was restored from a backup, so the patient may have written a newer one that is lost. Ask "
     "her if you can."
 )
+UNCHECKED_NOTES = (
+    "The gateway could not check whether the patient has left an emergency note under a merged identity. Try again."
+)
+NOTE_WARNINGS = RESTORED_NOTE, FURTHER_NOTE, UNCHECKED_NOTES
 NOTICE_HEADER = "Sensitive-Records"
 SENSITIVE_NOTICE = {
     "system": "urn:p2pledger:gateway",

@@ -15,11 +15,11 @@ from p2pledger.custodian.patients.index import PeopleTable, Person
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.reviews import Review, ReviewRows
 from p2pledger.custodian.reads.lost_records import RESTORES
-from p2pledger.gateway.api.responses.reply import FURTHER_NOTE, RESTORED_NOTE
+from p2pledger.gateway.api.responses.reply import FURTHER_NOTE, RESTORED_NOTE, UNCHECKED_NOTES
 from p2pledger.gateway.federation.discovery import Demographics
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.health.enrolment.merges import PatientSeparate
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.records.emergency import seal_summary
 from p2pledger.records.wire.discovery_wire import FindMerged, ListEmergencyNotes
 from p2pledger.records.wire.enrolment_wire import ListWaitingPatients
@@ -124,6 +124,29 @@ async def test_a_new_duplicates_note_is_mentioned_only_if_it_could_be_opened(war
     ward.behind.put(person("bea", link=[link("replaces", "double")]))
     answer = await summary(ward, "bea")
     assert (answer.json()["type"], FURTHER_NOTE in answer.headers.get("warning", "")) == ("document", banning is None)
+
+
+@pytest.mark.parametrize("failing", ["chart", "pid_for"])
+@pytest.mark.parametrize("has_note", [False, True])
+async def test_a_failed_check_warns_whether_or_not_there_is_a_note(ward: Place, monkeypatch, has_note, failing) -> None:
+    collect = Reads.summary
+
+    async def unavailable(*_):
+        raise Unavailable("the vault service has stopped")
+
+    async def then_fail(*given):
+        collected = await collect(*given)
+        monkeypatch.setattr(type(ward.running.directory), failing, unavailable)
+        return collected
+
+    monkeypatch.setattr(Reads, "summary", then_fail)
+    for name in ("bea", "double"):
+        ward.patient(name)
+    if has_note:
+        leave_note(ward, "double", 2)
+    ward.behind.put(person("bea", link=[link("replaces", "double")]))
+    answer = await summary(ward, "bea")
+    assert (answer.json()["type"], answer.headers["warning"]) == ("document", f'199 - "{UNCHECKED_NOTES}"')
 
 
 @pytest.mark.parametrize("how", ["by the patient", "link removed", "under review"])
