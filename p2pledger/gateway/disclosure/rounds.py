@@ -1,7 +1,7 @@
 """Submit the access requests for many patients in one round to the chain, as when a ward's list is opened.
 
 Each patient's access is still a transaction of its own, prepared and evaluated as if it were alone. Only the submission
-is shared: it leaves once every task of the round has signed its requests, or is known to have none.
+is shared: it starts once every task of the round has handed in its requests, or is known to have none.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -12,36 +12,30 @@ from typing import TypeAlias, TypeVar
 
 import trio
 
-from p2pledger.chain.transaction import parse
-from p2pledger.client.ledger import Outcome
-from p2pledger.client.nonces import LANES, Lane
 from p2pledger.gateway.concurrency import gather
-from p2pledger.primitives.errors import Unavailable
+from p2pledger.gateway.disclosure.submissions import Submission
 
 T = TypeVar("T")
-Submit: TypeAlias = Callable[[Sequence[bytes]], Awaitable[list[Outcome]]]
+Submit: TypeAlias = Callable[[Sequence[Submission]], Awaitable[None]]
 TASKS_MAX = 200
 """The most patients in one round."""
-_NONCE_SPAN = Lane.width * LANES
-"""How far apart the nonces of one submission may be. A node admits only those within a window of the last used."""
 
 
 @dataclass(slots=True)
 class _Round:
-    """The transactions that one reader's tasks have signed, and then their outcomes."""
+    """The requests that one reader's tasks have handed in."""
 
     awaited: int
-    """How many tasks may still add transactions."""
-    signed: list[bytes] = field(default_factory=list)
+    """How many tasks may still add requests."""
+    submissions: list[Submission] = field(default_factory=list)
     submit: Submit | None = None
-    outcomes: dict[bytes, Outcome] = field(default_factory=dict)
     is_complete: trio.Event = field(default_factory=trio.Event)
     is_decided: trio.Event = field(default_factory=trio.Event)
 
     async def decide(self) -> None:
         await self.is_complete.wait()
         if self.submit is not None:
-            self.outcomes = await _in_waves(self.signed, self.submit)
+            await self.submit(self.submissions)
         self.is_decided.set()
 
 
@@ -77,30 +71,16 @@ async def _in_one_round(tasks: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
     return [results[place] for place in range(len(tasks))]
 
 
-async def send(signed: Sequence[bytes], submit: Submit) -> list[Outcome]:
-    """Submit transactions with those of the current task's round, or at once if it takes part in none."""
+async def send(submission: Submission, submit: Submit) -> None:
+    """Submit requests with those of the current task's round, or at once if it takes part in none."""
     member = _membership.get()
     if member is None or (shared := member.round) is None:
-        outcomes = await _in_waves(signed, submit)
-        return [outcomes[data] for data in signed]
-    shared.signed += signed
+        await submit([submission])
+        return
+    shared.submissions.append(submission)
     shared.submit = submit
     leave()
     await shared.is_decided.wait()
-    return [shared.outcomes[data] for data in signed]
-
-
-async def _in_waves(signed: Sequence[bytes], submit: Submit) -> dict[bytes, Outcome]:
-    """Submit one reader's transactions in the order of their nonces, as many at a time as a node admits."""
-    nonces, outcomes = {data: parse(data).body.nonce for data in signed}, dict[bytes, Outcome]()
-    left = sorted(nonces, key=nonces.__getitem__)  # A nonce that executes after a much higher one has left the window.
-    while left:
-        wave = [data for data in left if nonces[data] < nonces[left[0]] + _NONCE_SPAN]
-        outcomes.update(zip(wave, await submit(wave), strict=True))
-        left = left[len(wave) :]
-        if isinstance(last := outcomes[wave[-1]], Unavailable):  # The others would be refused as too far ahead.
-            return outcomes | dict.fromkeys(left, last)
-    return outcomes
 
 
 def leave() -> None:

@@ -19,8 +19,8 @@ from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports, report_id
 from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operation_of, signed_ms
 from p2pledger.gateway.disclosure.journal.store import Backlog, Journal, JournalEntry
+from p2pledger.gateway.disclosure.nonces import NONCE_SPAN
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.service.http.errors import RequestError
@@ -30,8 +30,6 @@ SEND_AGAIN_S = 1.0
 _TURN_S = 0.25
 """How long an urgent round waits for another process's turn before it starts again."""
 _BATCH_SIZE = 256
-_NONCE_SPAN = limits.NONCE_WINDOW * 3 // 4
-"""How far apart one reader's nonces may be in a batch. A node admits only those within a window of the last used."""
 _RETRY_MS = 600_000
 """How long after it was signed a failed access is signed again. Each failure counts against the reader's quota."""
 _NONCE_RETRY_MS = 20_000
@@ -149,7 +147,7 @@ def _batches(waiting: Sequence[JournalEntry]) -> Iterator[list[JournalEntry]]:
         wave, limit = 0, 0
         for entry in entries:
             if (nonce := entry.transaction.body.nonce) >= limit:
-                wave, limit = wave + 1, nonce + _NONCE_SPAN
+                wave, limit = wave + 1, nonce + NONCE_SPAN
             waves[wave].append(entry)
     for some in waves.values():
         yield from (some[start : start + _BATCH_SIZE] for start in range(0, len(some), _BATCH_SIZE))

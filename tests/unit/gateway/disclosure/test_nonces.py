@@ -1,21 +1,23 @@
 """A reader's nonces, after much reading at another gateway of the hospital (F-72), in an outage or for a long list."""
 
-from collections.abc import Sequence
-
 import pytest
+import trio
 
-from p2pledger.chain.transaction import sign
-from p2pledger.client.ledger import Outcome
+from p2pledger.chain.transaction import parse, sign
+from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.nonces import LANES
+from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
+from p2pledger.gateway.disclosure.access_log import log_with_gaps
 from p2pledger.gateway.disclosure.journal.sender import send_once
-from p2pledger.gateway.disclosure.rounds import send
+from p2pledger.gateway.disclosure.journal.signed_access import operation_of
 from p2pledger.gateway.folder import STAFF
 from p2pledger.gateway.people.staff_keys import StaffKeys
-from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Code, Unavailable
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.limits import NONCE_WINDOW
 from p2pledger.wallet.consents import revoke_consent
 from tests.unit.gateway.disclosure.test_late_reports import send_journal
+from tests.unit.gateway.disclosure.test_vault_break_glass import BTG
+from tests.unit.gateway.enrolling import person
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.ward import WARD, admit, found, rounds, warnings
@@ -23,12 +25,14 @@ from tests.unit.gateway.ward import WARD, admit, found, rounds, warnings
 pytestmark = pytest.mark.slow
 
 
-async def works_elsewhere(place: Place) -> None:
+async def works_elsewhere(place: Place, windows: int = 2) -> None:
     ledger = place.running.ledger
     she = StaffKeys.load(place.folder / STAFF, place.home.card.organisation).of(place.issuer.url, "dr-weber")
-    for nonce in (NONCE_WINDOW, 2 * NONCE_WINDOW):  # whatever she signs there uses its number
+    highest = place.node.nonces(she.account).highest
+    for nonce in range(highest + NONCE_WINDOW, highest + (windows + 1) * NONCE_WINDOW, NONCE_WINDOW):
         elsewhere = sign(place.chain.chain, she.signing, nonce, ledger.expiry(), [revoke_consent(bytes(16))])
-        await ledger.send_all([elsewhere])
+        place.chain.run(elsewhere)
+    place.chain.tick()
 
 
 @pytest.mark.parametrize("is_degraded", [False, True])
@@ -100,28 +104,97 @@ async def test_a_backlog_behind_a_gap_in_the_nonces_is_signed_again_before_the_g
     assert (len(place.log("ann")), len(place.running.journal)) == (8, 0)
 
 
-@pytest.mark.slow
-async def test_a_list_of_more_patients_than_the_window_has_nonces_for_is_complete(place: Place) -> None:
+@pytest.mark.parametrize("is_pinned", [False, True])
+@pytest.mark.usefixtures("without_leases")
+async def test_accesses_that_wait_for_an_enrolment_hold_up_no_others(place: Place, monkeypatch, is_pinned) -> None:
+    (place.folder / "staff.csv").write_text("subject,role,until,emergency\ngateway,clerk,,\ndr-weber,physician,,er\n")
+    place.patient("ann", observation("pulse"))
+    place.consent("ann")
+    place.running.ledger.lane.pin(3 if is_pinned else None)
+    assert (await place.get("Observation/pulse")).status_code == 200
+    place.behind.put(person("new"))
+    senders = []
+
+    async def refuse_enrolment(sender, pids) -> None:
+        senders.append(sender)
+        if pids:
+            raise Unavailable("the chain is overloaded")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(EnrolmentSender, "enrol", refuse_enrolment)
+        for _ in range(2):
+            for _ in range(count := NONCE_WINDOW // LANES + 2):
+                assert await in_emergency(place, "Patient/new") == 200
+            await send_journal(place, rounds=1)
+            before = len(place.log("ann")), len(place.running.journal)
+            assert (await place.get("Observation/pulse")).status_code == 200
+            assert await in_emergency(place, "Observation/pulse") == 200
+            assert (len(place.log("ann")), len(place.running.journal)) == (before[0] + 2, before[1])
+    (pid,) = {operation_of(one.transaction).pid for one in place.running.journal.waiting()}
+    assert len(place.running.journal) == 2 * count
+    await senders[0].send_all()
+    place.chain.now_ms += 60_000
+    place.chain.tick()
+    await send_journal(place)
+    log = await log_with_gaps(place.running.directory.custodian, place.running.ledger, pid)
+    assert (len(log.lines) + len(log.newer), len(place.running.journal)) == (2 * count, 0)
+
+
+async def in_emergency(place: Place, path: str) -> int:
+    headers = place.token(amr=["pwd", "otp"], auth_time=place.chain.now_ms // 1000) | BTG
+    return (await place.http.get(f"{place.url}/{path}", headers=headers)).status_code
+
+
+def slow_down_blocks(place: Place, monkeypatch) -> None:
+    """Make a block take time, as on real nodes, so that the window does not move between two quick submissions."""
+    send_all = LedgerClient.send_all
+
+    async def send_slowly(ledger, data, **more):
+        limit = place.node.nonces(ledger.account).highest + NONCE_WINDOW
+        admitted = [one for one in data if parse(one).body.nonce <= limit]
+        await trio.sleep(0.2 if admitted else 0)
+        outcomes = dict(zip(admitted, await send_all(ledger, admitted, **more), strict=True))
+        return [outcomes.get(one, Rejected(Code.E_NONCE, "outside the window")) for one in data]
+
+    monkeypatch.setattr(LedgerClient, "send_all", send_slowly)
+
+
+async def long_ward(place: Place, count: int) -> list[str]:
     await place.get("Location")  # The reader's first request registers her on the chain.
-    names = [f"p{number:03}" for number in range(NONCE_WINDOW // LANES + 30)]
+    place.running.ledger.lane.pin(3)
+    names = [f"p{number:03}" for number in range(count)]
     for name in names:
         admit(place, name)
-    before = rounds(place)
+    return names
+
+
+async def require_whole_list(place: Place, names: list[str]) -> None:
     answer = await place.get(f"{WARD}&_count={len(names)}")
     assert (found(answer), warnings(answer)) == ([f"stay-{name}" for name in names], [])
-    assert ({len(place.log(name)) for name in names}, rounds(place) - before) == ({1}, 2)
 
 
-async def test_a_long_submission_waits_only_once_for_a_chain_that_does_not_decide(place: Place) -> None:
-    key, chain, sent = SigningKey(bytes(32)), place.chain, list[Sequence[bytes]]()
-    signed = [
-        sign(chain.chain, key, nonce, chain.now_ms, [revoke_consent(bytes(16))])
-        for nonce in (1 + NONCE_WINDOW, 1, 1 + LANES)
-    ]
+@pytest.mark.usefixtures("without_leases")
+async def test_a_list_of_more_patients_than_the_window_has_nonces_for_is_complete(place: Place, monkeypatch) -> None:
+    """Also when the reader comes back from another gateway, and when she asks for it twice at once."""
+    names = await long_ward(place, NONCE_WINDOW // LANES + 40)
+    slow_down_blocks(place, monkeypatch)
+    before = rounds(place)
+    await require_whole_list(place, names)
+    assert ({len(place.log(name)) for name in names}, rounds(place) - before) == ({1}, 3)
+    await works_elsewhere(place, windows=4)
+    await require_whole_list(place, names)
+    async with trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(require_whole_list, place, names)
+    assert len(place.running.journal) == 0
 
-    async def submit(wave: Sequence[bytes]) -> list[Outcome]:
-        sent.append(wave)
-        return [Unavailable("no quorum")] * len(wave)
 
-    assert [type(one) for one in await send(signed, submit)] == [Unavailable] * 3
-    assert sent == [signed[1:]]
+@pytest.mark.usefixtures("without_leases")
+async def test_a_long_list_waits_only_once_for_a_chain_that_does_not_decide(place: Place) -> None:
+    names = await long_ward(place, NONCE_WINDOW // LANES)
+    place.node.is_stuck, before = True, rounds(place)
+    await require_whole_list(place, names)
+    assert (rounds(place) - before, len(place.running.journal)) == (1, len(names))
+    place.node.is_stuck = False
+    await send_journal(place, rounds=1)
+    assert ({len(place.log(name)) for name in names}, len(place.running.journal)) == ({1}, 0)

@@ -117,7 +117,7 @@ async def test_a_lease_serves_no_guest_without_a_quorum(place):
 
 
 async def no_decision(*_):
-    return None, []
+    """Leave the requests without an outcome, as when no node gives a nonce."""
 
 
 async def test_a_guest_who_comes_back_to_another_process_is_served_without_the_lease(city, lake, line):
