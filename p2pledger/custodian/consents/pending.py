@@ -164,7 +164,10 @@ class Proposals:
             signed = (ConsentCard.load(card) for one in waiting if one.is_signed(consents) for card in one.cards)
             in_force = {one.terms.consent_id for one in consents}
             cards = {(one.consent_id, one.actor): one for one in (*stored, *signed) if one.consent_id in in_force}
-            return [*cards.values()][:CARDS_MAX]
+            unexpired = [one for one in cards.values() if self.ledger().time.now_ms() < one.valid_to_ms]
+            if len(unexpired) > CARDS_MAX:  # Settling would refuse the same cards.
+                _log.warning("consent_card_not_kept", code=Code.E_TOO_LARGE.name)
+            return unexpired[:CARDS_MAX]
         return await self.cards.of(pid)
 
     async def unsettled_cards(self, pid: bytes) -> list[ConsentCard]:
