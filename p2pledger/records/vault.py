@@ -196,13 +196,6 @@ class Vault:
         """
         return frozenset() if self.withheld_list is None else self.withheld_list.read()
 
-    def unreadable_batches(self, pids: Collection[bytes]) -> list[bytes]:
-        """Return the batches of these charts that a failover replica skips because it cannot read their manifests.
-
-        A custodian's own vault has none: it raises for an altered manifest, and `LostRecords` knows the lost ones.
-        """
-        return []
-
     def sealed_manifest(self, batch_id: bytes) -> bytes:
         """Return a manifest as stored, still encrypted. Raises Rejected(E_NOT_FOUND)."""
         return self.store.get(batch_id)

@@ -53,7 +53,7 @@ class FailoverReplica:
         """Serve `copies`, using `tables` for this custodian only. `ledger` and `judge` query our own node."""
         self.vault = CopiedVault(copies, tables)
         self._tables, self._ledger, cards = tables, ledger, Cards(tables, ledger)
-        self._lists = ChartLists(ledger, self.vault, cards)
+        self._lists = ChartLists(ledger, self.vault, cards, unreadable=self.vault.unreadable_batches)
         self._judge = ReleaseJudge(judge, ledger, cards, self.vault, self._lists.wholes)
 
     async def learn(self, update: Briefing) -> Answer:

@@ -100,9 +100,10 @@ class ChartLists:
         cards: Cards,
         custodian: Custodian | None = None,
         lost: LostRecords | None = None,
+        unreadable: Callable[[Collection[bytes]], Sequence[bytes]] = lambda _: (),
     ) -> None:
-        """A failover replica has no `custodian`, and its `vault` knows what it has `lost`."""
-        self._lost = lost
+        """A failover replica has neither `custodian` nor `lost`. It knows which batches are `unreadable`."""
+        self._lost, self._unreadable = lost, unreadable
         self._ledger, self._vault, self._cards, self._custodian = ledger, vault, cards, custodian
         self._listing = trio.Semaphore(LISTS_MAX)
         self.progress = ListProgress()
@@ -340,7 +341,7 @@ class ChartLists:
         if self._lost is not None:
             return await trio.to_thread.run_sync(self._lost.of, pids)
         lacking = list[LostBatch]()
-        for batch_id in await trio.to_thread.run_sync(self._vault.unreadable_batches, pids):
+        for batch_id in await trio.to_thread.run_sync(self._unreadable, pids):
             if (data := await self._ledger().current(state_keys.batch(batch_id))) is not None:
                 batch = decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX)
                 lacking.append(LostBatch(batch_id, batch.terms.n, ()))
