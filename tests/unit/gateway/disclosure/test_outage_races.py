@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
-from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal import sender
+from p2pledger.gateway.disclosure.nonces import ReaderNonces
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.staff_readers import StaffReaders
 from p2pledger.health.identity.credentials import CredentialRevoke
@@ -35,13 +35,13 @@ _SEARCH = Ask(Caller("dr-weber"), Search("Observation", "ann"))
 
 
 def test_no_record_is_dropped_if_only_one_of_an_answers_two_nonces_was_used(monkeypatch):
-    next_nonces, given = Decisions._nonces, []
+    next_nonces, given = ReaderNonces.take, []
 
-    async def with_one_used(*arguments):
-        given.append(await next_nonces(*arguments))
+    async def with_one_used(*arguments, **options):
+        given.append(await next_nonces(*arguments, **options))
         return [given[1][0], given[0][1]] if len(given) == 2 else given[-1]
 
-    monkeypatch.setattr(Decisions, "_nonces", with_one_used)
+    monkeypatch.setattr(ReaderNonces, "take", with_one_used)
     steps = Grant(Consent(1, "ann", reader=OURS, labels=None)), _SEARCH, _SEARCH
     assert [{*one.shown} for one in play(Case(_START, steps)).exchanges] == [{*_RESULTS}] * 2
     assert [*map(len, given)] == [2, 2, 1]
