@@ -4,10 +4,11 @@ A request gets its nonce only when there is room for it, and gets another if tha
 """
 
 from collections import defaultdict, deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from typing import TypeAlias
 from weakref import WeakValueDictionary
 
@@ -27,6 +28,8 @@ _IN_FLIGHT_MAX = NONCE_SPAN // LANES
 """How many of one reader's transactions a process has in flight."""
 _TRIES = 4
 """How many nonces a request gets. Other gateways and the journal's sender may be using the reader's key too."""
+_SIGNING_S = 2.0
+"""How long a wave keeps its room while it waits for a cosigner. One that hangs must not hold up the reader's others."""
 
 
 @dataclass(slots=True, eq=False)
@@ -51,30 +54,55 @@ _Item: TypeAlias = tuple[Submission, int]
 _Sent: TypeAlias = tuple[_Item, bytes, Outcome]
 
 
+@dataclass(slots=True, eq=False)
+class _Room:
+    """The part of a reader's window that one wave has."""
+
+    count: int
+    until_s: float = inf
+
+
 @dataclass
 class _Window:
     """One reader's transactions in flight."""
 
-    used: int = 0
+    rooms: set[_Room] = field(default_factory=set)
     restarts: int = 0
     """How often the reader's nonces have started again from the chain's last one."""
     timeouts: int = 0
     """How many waves the chain has left undecided."""
     queue: trio.StrictFIFOLock = field(default_factory=trio.StrictFIFOLock)
-    has_room: trio.Event = field(default_factory=trio.Event)
+    changed: trio.Event = field(default_factory=trio.Event)
 
     @asynccontextmanager
-    async def room_for(self, count: int) -> AsyncIterator[None]:
+    async def room_for(self, count: int) -> AsyncIterator[_Room]:
         async with self.queue:
-            while self.used + count > _IN_FLIGHT_MAX:
-                await self.has_room.wait()
-            self.used += count
+            while True:
+                taken = [one for one in self.rooms if trio.current_time() < one.until_s]
+                if sum(one.count for one in taken) + count <= _IN_FLIGHT_MAX:
+                    break
+                with trio.move_on_at(min(one.until_s for one in taken)):
+                    await self.changed.wait()
+            self.rooms.add(room := _Room(count))
+        try:
+            yield room
+        finally:
+            self.rooms.remove(room)
+            self._wake()
+
+    @contextmanager
+    def signing(self, room: _Room) -> Iterator[None]:
+        """Let other waves have this room if signing takes too long. The nonces may then have to be replaced."""
+        room.until_s = trio.current_time() + _SIGNING_S
+        self._wake()
         try:
             yield
         finally:
-            self.used -= count
-            self.has_room.set()
-            self.has_room = trio.Event()
+            room.until_s = inf
+
+    def _wake(self) -> None:
+        self.changed.set()
+        self.changed = trio.Event()
 
 
 class Submitter:
@@ -91,12 +119,12 @@ class Submitter:
         left = deque((one, place) for one in submissions for place in range(len(one.signers)))
         timeouts, tries = window.timeouts, defaultdict[_Item, int](int)
         while wave := [left.popleft() for _ in range(min(len(left), _IN_FLIGHT_MAX))]:
-            async with window.room_for(len(wave)):
+            async with window.room_for(len(wave)) as room:
                 restarts = window.restarts
                 if window.timeouts != timeouts:
                     return
                 try:
-                    sent = await self._send_wave(ledger, [item for item in wave if item[0].failure is None])
+                    sent = await self._send_wave(ledger, [item for item in wave if item[0].failure is None], room)
                 except RequestError as failure:
                     for one, _ in (*wave, *left):
                         one.failure = failure
@@ -116,7 +144,7 @@ class Submitter:
             if window.timeouts != timeouts:
                 return
 
-    async def _send_wave(self, ledger: LedgerClient, wave: Sequence[_Item]) -> list[_Sent] | None:
+    async def _send_wave(self, ledger: LedgerClient, wave: Sequence[_Item], room: _Room) -> list[_Sent] | None:
         """Return the transactions with their outcomes, or None if no node gives a nonce. Raise NOT_RECORDED."""
         if (nonces := await self._nonces.take(ledger, len(wave), may_overtake=True)) is None:
             return None
@@ -130,7 +158,8 @@ class Submitter:
             except (P2PLedgerError, RequestError) as failure:  # One patient of a list must not fail the others.
                 one.failure = failure
 
-        await gather([partial(sign, one) for one in shares], len(shares))
+        with self._windows[ledger.account].signing(room):
+            await gather([partial(sign, one) for one in shares], len(shares))
         items = [item for item in wave if item in signed]
         data = [signed[item] for item in items]
         return [*zip(items, data, await self._send(ledger, data) if data else (), strict=True)]

@@ -6,7 +6,9 @@ import trio
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.nonces import LANES
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
+from p2pledger.gateway.disclosure import submissions
 from p2pledger.gateway.disclosure.access_log import log_with_gaps
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.disclosure.journal.signed_access import operation_of
@@ -198,3 +200,29 @@ async def test_a_long_list_waits_only_once_for_a_chain_that_does_not_decide(plac
     place.node.is_stuck = False
     await send_journal(place, rounds=1)
     assert ({len(place.log(name)) for name in names}, len(place.running.journal)) == ({1}, 0)
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_a_cosigner_that_hangs_does_not_hold_up_the_readers_list(place: Place, monkeypatch) -> None:
+    """The emergency access is still logged, once, when the cosigner answers after all."""
+    (place.folder / "staff.csv").write_text("subject,role,until,emergency\ngateway,clerk,,\ndr-weber,physician,,er\n")
+    place.patient("ann", observation("pulse"))
+    names = await long_ward(place, NONCE_WINDOW // LANES + 2)
+    cosign, is_asked, may_answer = CustodianClient.cosign_emergency, trio.Event(), trio.Event()
+
+    async def hang(*given):
+        is_asked.set()
+        await may_answer.wait()
+        return await cosign(*given)
+
+    async def break_glass() -> None:
+        assert await in_emergency(place, "Observation/pulse") == 200
+
+    monkeypatch.setattr(CustodianClient, "cosign_emergency", hang)
+    monkeypatch.setattr(submissions, "_SIGNING_S", 0.05)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(break_glass)
+        await is_asked.wait()
+        await require_whole_list(place, names)
+        may_answer.set()
+    assert {len(place.log(name)) for name in ("ann", *names)} == {1}
