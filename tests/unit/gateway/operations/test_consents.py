@@ -6,8 +6,11 @@ from typing import Any
 
 import httpx2
 import pytest
+from structlog.testing import capture_logs
 
 from p2pledger.client.drafts import Draft
+from p2pledger.custodian.consents import cards as stored_cards
+from p2pledger.custodian.consents import pending
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import load_all
 from tests.privacy.harness.custodian import set_read_only
@@ -66,6 +69,22 @@ async def test_a_signed_consent_has_its_card_while_the_database_takes_no_writes(
         set_read_only(place.home.layout.office_tables, is_read_only=is_read_only)
         for cards in (await service.cards(ann.did), (await service.chart(ann.did)).cards):
             assert {one.consent_id.hex() for one in cards} == {made[0]}
+
+
+@pytest.mark.parametrize("limit", [1, 2])
+async def test_cards_beyond_the_limit_are_left_out_with_a_warning(place: Place, monkeypatch, limit: int) -> None:
+    """A database that takes no writes gives the same cards as one that does."""
+    for module in (pending, stored_cards):
+        monkeypatch.setattr(module, "CARDS_MAX", limit)
+    ann, service = place.patient("ann"), place.running.directory.custodian
+    made = [(await asked(place, "POST", "Consent", KINDS[kind])).json()["id"] for kind in ("treatment", "research")]
+    for name in made:
+        await sign(place, "ann", name)
+    for is_read_only in (True, False):
+        set_read_only(place.home.layout.office_tables, is_read_only=is_read_only)
+        with capture_logs() as logs:
+            assert [one.consent_id.hex() for one in await service.cards(ann.did)] == made[:limit]
+        assert any(one["event"] == "consent_card_not_kept" for one in logs) == (limit < len(made))
 
 
 async def test_a_changed_consent_ends_the_earlier_one(place: Place) -> None:
