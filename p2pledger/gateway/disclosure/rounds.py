@@ -13,10 +13,10 @@ from typing import TypeAlias, TypeVar
 import trio
 
 from p2pledger.gateway.concurrency import gather
-from p2pledger.gateway.disclosure.submissions import Submission
+from p2pledger.gateway.disclosure.submissions import AccessSubmission
 
 T = TypeVar("T")
-Submit: TypeAlias = Callable[[Sequence[Submission]], Awaitable[None]]
+Submit: TypeAlias = Callable[[Sequence[AccessSubmission]], Awaitable[None]]
 TASKS_MAX = 200
 """The most patients in one round."""
 
@@ -27,7 +27,7 @@ class _Round:
 
     awaited: int
     """How many tasks may still add requests."""
-    submissions: list[Submission] = field(default_factory=list)
+    submissions: list[AccessSubmission] = field(default_factory=list)
     submit: Submit | None = None
     is_complete: trio.Event = field(default_factory=trio.Event)
     is_decided: trio.Event = field(default_factory=trio.Event)
@@ -71,7 +71,7 @@ async def _in_one_round(tasks: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
     return [results[place] for place in range(len(tasks))]
 
 
-async def send(submission: Submission, submit: Submit) -> None:
+async def send(submission: AccessSubmission, submit: Submit) -> None:
     """Submit requests with those of the current task's round, or at once if it takes part in none."""
     member = _membership.get()
     if member is None or (shared := member.round) is None:

@@ -33,7 +33,7 @@ _SIGNING_S = 2.0
 
 
 @dataclass(slots=True, eq=False)
-class Submission:
+class AccessSubmission:
     """One task's requests, and what has become of them. A request without an outcome cannot execute."""
 
     signers: Sequence[Callable[[Nonce], Awaitable[bytes]]]
@@ -49,7 +49,7 @@ class Submission:
         return sum(not isinstance(one, Unavailable) for one in self.outcomes.values()) == len(self.signers)
 
 
-_Item: TypeAlias = tuple[Submission, int]
+_Item: TypeAlias = tuple[AccessSubmission, int]
 """A request, by its place in a submission."""
 _Sent: TypeAlias = tuple[_Item, bytes, Outcome]
 
@@ -113,7 +113,7 @@ class Submitter:
         self._nonces, self._own = nonces, own
         self._windows = WeakValueDictionary[bytes, _Window]()
 
-    async def submit(self, ledger: LedgerClient, submissions: Sequence[Submission]) -> None:
+    async def submit(self, ledger: LedgerClient, submissions: Sequence[AccessSubmission]) -> None:
         """Fill in one reader's submissions. Stop once the chain fails to decide any of the reader's transactions."""
         window = self._windows.setdefault(ledger.account, _Window())
         left = deque((one, place) for one in submissions for place in range(len(one.signers)))
@@ -148,11 +148,11 @@ class Submitter:
         """Return the transactions with their outcomes, or None if no node gives a nonce. Raise NOT_RECORDED."""
         if (nonces := await self._nonces.take(ledger, len(wave), may_overtake=True)) is None:
             return None
-        shares, signed = defaultdict[Submission, dict[int, Nonce]](dict), dict[_Item, bytes]()
+        shares, signed = defaultdict[AccessSubmission, dict[int, Nonce]](dict), dict[_Item, bytes]()
         for (one, place), nonce in zip(wave, nonces, strict=True):
             shares[one][place] = nonce
 
-        async def sign(one: Submission) -> None:
+        async def sign(one: AccessSubmission) -> None:
             try:
                 signed.update({(one, place): await one.signers[place](nonce) for place, nonce in shares[one].items()})
             except (P2PLedgerError, RequestError) as failure:  # One patient of a list must not fail the others.
