@@ -19,6 +19,7 @@ from p2pledger.records.objects.objects import DirectoryStore
 from p2pledger.records.vault import Vault, names_of
 from tests.processes.node.health import PATIENCE_S, until
 from tests.processes.node.test_records import Clinic, clinic_of, ended
+from tests.support.damage import with_last_byte_changed
 from tests.support.health.samples import bundle
 
 pytestmark = pytest.mark.process
@@ -172,7 +173,7 @@ async def a_changed_byte_is_told(clinic: Clinic, reading: list[Any]) -> None:
     entry = next(entry for entry in manifest.entries if entry.resource_class == "allergy")
     spoiled = names_of(entry)[0].hex()
     path = home / "vault" / "objects" / spoiled[:2] / spoiled
-    path.write_bytes(path.read_bytes()[:-1] + b"!")
+    path.write_bytes(with_last_byte_changed(path.read_bytes()))
     await read(clinic, reading, "spoiled")
     as_patient = clinic.as_person("patient")
     told = await clinic.terminal.types("watch", "--from", "1:0", "--kinds", "integrity", "--count", 1, *as_patient)

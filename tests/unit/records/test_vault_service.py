@@ -32,6 +32,7 @@ from p2pledger.records.wire.service import Caller, Handler, vault_port
 from p2pledger.records.wire.wire import Answer, FetchRecords, Question
 from tests.support.attack import Without
 from tests.support.client.readers import CUSTODIAN, Ward
+from tests.support.damage import with_last_byte_changed
 from tests.support.health.world import BERG as BERG_ACCOUNT
 from tests.support.health.world import DOCTOR, NURSE, PATIENT, PID
 from tests.support.ledger.ledger import id16, key
@@ -230,14 +231,14 @@ async def test_a_changed_byte_is_told_and_not_served(house: House, ward: Ward, a
         ref = ticket.scope[3]
         async with house.serving(with_copies=True) as source_for:
             path = house.object_of(ref)
-            path.write_bytes(path.read_bytes()[:-1] + b"!")
+            path.write_bytes(with_last_byte_changed(path.read_bytes()))
             reading = await read_records(ledger, source_for(DOCTOR), ticket)
             assert len(reading.records) == 7
         ((told, spoiled),) = house.alarms
         assert (told, spoiled.name.hex()) == (ref, path.name) and spoiled.found != spoiled.name
         house.own.put(spoiled.name, house.copies.get(spoiled.name))
         async with house.serving() as source_for:
-            path.write_bytes(path.read_bytes()[:-1] + b"!")
+            path.write_bytes(with_last_byte_changed(path.read_bytes()))
             assert await code_of(source_for(DOCTOR), ticket) == Code.E_COMMIT_MISMATCH
         assert len(house.alarms) == 2
 

@@ -16,6 +16,7 @@ from p2pledger.engine.messages import ChunksReply, ChunksRequest, LinesHeld, Lin
 from p2pledger.execution.logs import line_key
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.state.ordered import OrderedMap
+from tests.support.damage import with_last_byte_changed
 from tests.support.ledger.line_keepers import LOGS, Keepers, made_up, rows_of
 
 pytestmark = pytest.mark.slow
@@ -123,7 +124,7 @@ def with_chunks(change):
 BOMB = zlib.compress(bytes(10_000_000), wbits=-15)
 LIES = {
     "another line": lambda chunk: replace(chunk, pack=b"", lines=((chunk.last, SOME[LONG][0] + b"!"),)),
-    "an altered pack": lambda chunk: replace(chunk, pack=chunk.pack[:-1] + b"!"),
+    "an altered pack": lambda chunk: replace(chunk, pack=with_last_byte_changed(chunk.pack)),
     "a pack that inflates": lambda chunk: replace(chunk, pack=BOMB),
     "another chunk": lambda chunk: replace(chunk, last=chunk.last + 64),
 }

@@ -13,6 +13,7 @@ from p2pledger.records.wire.connection import open_vault
 from p2pledger.records.wire.wire import GetObject, ObjectReply
 from tests.support.attack import Without
 from tests.support.custodian.vault_stage import NAMES, Holder, break_disk, organisation, replicas
+from tests.support.damage import with_last_byte_changed
 from tests.support.ledger.network_stage import CHAIN, member
 
 pytestmark = pytest.mark.slow
@@ -142,7 +143,7 @@ async def test_an_audit_finds_who_has_lost_or_changed_what(own: DirectoryStore, 
             await ours.keep(EVERYTHING)
             assert all(finding.is_good for finding in await ours.audit(EVERYTHING, 100))
             tal.store().delete(lost)
-            path_of(tal, changed).write_bytes(path_of(tal, changed).read_bytes()[:-1] + b"!")
+            path_of(tal, changed).write_bytes(with_last_byte_changed(path_of(tal, changed).read_bytes()))
             own.delete(spoiled)
             at_home, at_tal, at_see = await ours.audit(EVERYTHING, 100)
             assert (at_home.missing, at_tal.missing, at_see.missing) == ((spoiled,), (lost, changed), ())
