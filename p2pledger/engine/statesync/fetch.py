@@ -10,6 +10,7 @@ A node that is merely far behind does not use state sync, because its ledger nee
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from statistics import median_low
 
 from msgspec.structs import replace
 
@@ -35,6 +36,7 @@ from p2pledger.engine.messages import (
     RowsRequest,
     StateShown,
     Transfer,
+    TransferPart,
 )
 from p2pledger.engine.ports import LedgerStore, StagingStore
 from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS
@@ -54,6 +56,8 @@ DEADLINE = "transfer"
 ASK_MS = 25
 """The pause between two requests to one peer. It is longer after a large reply, to match `engine/rate_limit.py`."""
 ANSWER_MS = 3_000
+ANSWER_MS_MAX = 24_000
+"""The longest wait for a reply, on slow links. It is below `IDLE_MS`, after which a peer closes its snapshot."""
 PAUSE_MS = 1_000
 PAUSE_MS_MAX = 60_000
 """The longest backoff for a peer that does not answer. The backoff starts at `PAUSE_MS` and doubles."""
@@ -80,12 +84,20 @@ class _Peer:
     """The follow-up request that continues the peer's last reply."""
     until_ms: int = 0
     """The deadline for the open request or, if there is none, the earliest time for the next one."""
+    asked_ms: int = 0
+    answer_ms: int = ANSWER_MS
+    """How long this peer seems to need for a reply. A time-out doubles it, and a quick reply halves it."""
     pause_ms: int = PAUSE_MS
     was_silent: bool = False
     """Whether the peer has failed to help, so that a checkpoint is chosen without waiting for it."""
     empty_answers: int = 0
     patience: int = EMPTY_ANSWERS_MAX
     is_faulty: bool = False
+
+    def note_reply(self, part: TransferPart, now_ms: int) -> None:
+        """Expect quicker replies after a quick one. An offer is too small to tell how fast the link is."""
+        if not isinstance(part, StateShown) and 4 * (now_ms - self.asked_ms) < self.answer_ms:
+            self.answer_ms = max(self.answer_ms // 2, ANSWER_MS)
 
 
 class StateFetcher:
@@ -138,6 +150,7 @@ class StateFetcher:
         links = [node for node in sorted(self._router.links) if not self._peer(node).is_faulty]
         for node, peer in self._peers.items():
             if peer.request is not None and (node not in links or now >= peer.until_ms):
+                peer.answer_ms = min(2 * peer.answer_ms, ANSWER_MS_MAX) if node in links else peer.answer_ms
                 self._give_up(peer, now)
         yield from self._aim(links)
         yield from self._report_progress(now)
@@ -147,11 +160,15 @@ class StateFetcher:
                 continue
             peer.request = self._next_request(peer)
             if peer.request is not None:
-                peer.until_ms = now + ANSWER_MS
+                peer.asked_ms, peer.until_ms = now, now + self._answer_ms(links)
                 message = peer.request if isinstance(peer.request, HeaderRequest) else Transfer(peer.request)
                 yield from transmit(self._router.send(node, message))
         wakes = [peer.until_ms for peer in map(self._peer, links) if peer.until_ms > now]
         self._timers.at(DEADLINE, min(wakes, default=now + PAUSE_MS))
+
+    def _answer_ms(self, links: list[NodeId]) -> int:
+        """Return how long to wait for a reply: the peers' median, so that f slow or faulty ones cannot lengthen it."""
+        return median_low(self._peer(node).answer_ms for node in links)
 
     def _report_progress(self, now: int) -> Iterator[EngineEffect]:
         """Log the progress periodically, so that an operator can follow a large download."""
@@ -290,6 +307,7 @@ class StateFetcher:
             return  # A late reply to an earlier request.
         if isinstance(part, StateShown) and peer.shown is not None and part.checkpoint == peer.shown.checkpoint:
             return  # It is late too, or the peer repeats its offer instead of serving it.
+        peer.note_reply(part, self._timers.monotonic_ms)
         waits_ms = ASK_MS + len(encode(part)) // ANSWER_BYTES_PER_MS
         peer.until_ms, peer.pause_ms = self._timers.monotonic_ms + waits_ms, PAUSE_MS
         try:

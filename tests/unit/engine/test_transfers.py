@@ -1,6 +1,6 @@
 """P21: a state that nobody can compute any more is taken from peers, part by part, and each part is proven."""
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 
@@ -194,6 +194,27 @@ def test_who_answers_late_is_no_liar() -> None:
         return message
 
     assert "state_refused" not in arrives(street(late)).notes
+
+
+@pytest.mark.parametrize("delay_ms", [4_500, 15_000])
+def test_the_download_finishes_when_every_reply_takes_longer_than_the_first_deadline(delay_ms: int) -> None:
+    under_way = deque[tuple[int, int, PeerMessage]]()
+
+    def slow(source: int, target: int, message: PeerMessage) -> PeerMessage | None:
+        if target != LATE or not isinstance(message, Transfer):
+            return message
+        under_way.append((around.now + delay_ms, source, message))
+        return None
+
+    around = street(slow)
+    late = around.nodes[LATE]
+    while "state_taken" not in late.notes:
+        around.passes(STEP_MS)
+        while under_way and under_way[0][0] <= around.now:
+            _, source, message = under_way.popleft()
+            around.says(around.nodes[source], late, message)
+        assert around.now < 15 * delay_ms, late.notes
+    assert "state_refused" not in late.notes
 
 
 @pytest.mark.usefixtures("small_answers")
