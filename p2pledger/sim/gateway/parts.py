@@ -126,13 +126,13 @@ class _WatchedReports(LateReports):
 
     stored: Sequence[Store]
 
-    async def report(self, entry: JournalEntry, *, is_shown: bool) -> None:
+    async def report(self, entry: JournalEntry, *, is_shown: bool) -> JournalEntry:
         self._require_waiting(entry)
-        await LateReports.report(self, entry, is_shown=is_shown)
+        return await LateReports.report(self, entry, is_shown=is_shown)
 
-    async def repeat_denial(self, entry: JournalEntry) -> None:
+    async def repeat_denial(self, entry: JournalEntry) -> JournalEntry | None:
         self._require_waiting(entry)
-        await LateReports.repeat_denial(self, entry)
+        return await LateReports.repeat_denial(self, entry)
 
     def _require_waiting(self, entry: JournalEntry) -> None:
         if (access_id := operation_of(entry.transaction).access_id) not in waiting(self.stored):

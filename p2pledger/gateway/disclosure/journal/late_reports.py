@@ -48,15 +48,15 @@ class LateReports:
     issuer: str
     """The staff's identity provider."""
 
-    async def report(self, entry: JournalEntry, *, is_shown: bool) -> None:
+    async def report(self, entry: JournalEntry, *, is_shown: bool) -> JournalEntry:
         """Journal a late report of an access whose records were shown. `is_shown` is that of the new entry."""
         operation, requester = operation_of(entry.transaction), await self._reader(entry)
         if requester is None:  # No node would accept the reader's key. The access details still say who it was.
             requester = _requester(self.staff_keys.of("", GATEWAY), operation)
         request = Request(operation, frozenset(), is_shown, await self._statement(operation))
-        await self._keep(entry.transaction, requester, request, report_id(entry.transaction))
+        return await self._keep(entry.transaction, requester, request, report_id(entry.transaction))
 
-    async def repeat_denial(self, entry: JournalEntry) -> None:
+    async def repeat_denial(self, entry: JournalEntry) -> JournalEntry | None:
         """Journal a refused request again, or warn that it is given up because no node would accept the reader's key.
 
         The gateway does not sign it in its own name, because the chain might allow the gateway what it denies a reader.
@@ -64,15 +64,17 @@ class LateReports:
         operation, requester = operation_of(entry.transaction), await self._reader(entry)
         if requester is None:
             _log.warning("denials_not_logged", requests=1)
-            return
+            return None
         request = Request(operation, frozenset(), False, await self._statement(operation))
-        await self._keep(entry.transaction, requester, request, operation.access_id)
+        return await self._keep(entry.transaction, requester, request, operation.access_id)
 
     async def is_waiting(self, named: JournalledReader) -> bool:
         """Return whether the chain has yet to register or resume a reader, or to give them their new role."""
         return await self.directory.staff.is_waiting(_bearer(named))
 
-    async def _keep(self, replaced: Transaction, requester: Requester, request: Request, access_id: bytes) -> None:
+    async def _keep(
+        self, replaced: Transaction, requester: Requester, request: Request, access_id: bytes
+    ) -> JournalEntry:
         """Journal the request. It takes over an expired transaction's nonce, because the chain refuses a large gap."""
         ledger, body = self.directory.ledger, replaced.body
         nonce = None
@@ -80,7 +82,7 @@ class LateReports:
             has_expired = body.expires_ms < ledger.time.now_ms()
             nonce = body.nonce if has_expired else await self.decisions.nonce_in_gap(requester, body.nonce)
         request = with_access_id(request, access_id, requester, ledger.founding.chain)
-        await self.decisions.journal(requester, request, nonce)
+        return await self.decisions.journal(requester, request, nonce)
 
     async def _reader(self, entry: JournalEntry) -> Requester | None:
         """Return the original reader, registering them if the outage prevented it, or None if they cannot send."""

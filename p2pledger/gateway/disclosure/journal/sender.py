@@ -1,7 +1,7 @@
 """Send the journalled accesses as soon as the chain moves again, until the patient's log has each of them."""
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -12,6 +12,7 @@ import structlog
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import shown_in_outage_ms
 from p2pledger.client.ledger import LedgerClient, Outcome
+from p2pledger.client.nonces import LANES
 from p2pledger.client.requests import FAULTS
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.disclosure.access_log import log_with_gaps
@@ -30,6 +31,10 @@ SEND_AGAIN_S = 1.0
 _TURN_S = 0.25
 """How long an urgent round waits for another process's turn before it starts again."""
 _BATCH_SIZE = 256
+_REPLACEMENTS_MAX = NONCE_SPAN // LANES // 2
+"""How many of a reader's accesses are signed again before they are sent. The reader's own requests take nonces in
+between, and would move the window past replacements that waited for the next round.
+"""
 _RETRY_MS = 600_000
 """How long after it was signed a failed access is signed again. Each failure counts against the reader's quota."""
 _NONCE_RETRY_MS = 20_000
@@ -153,6 +158,11 @@ def _batches(waiting: Sequence[JournalEntry]) -> Iterator[list[JournalEntry]]:
         yield from (some[start : start + _BATCH_SIZE] for start in range(0, len(some), _BATCH_SIZE))
 
 
+def _fills_a_batch(replacements: Sequence[JournalEntry]) -> bool:
+    senders = Counter(one.transaction.body.sender for one in replacements)
+    return len(replacements) >= _BATCH_SIZE or max(senders.values()) >= _REPLACEMENTS_MAX
+
+
 @dataclass(frozen=True, slots=True)
 class _Settlement:
     """Sends one round of journalled accesses, and decides what becomes of each."""
@@ -164,6 +174,8 @@ class _Settlement:
     reports: LateReports | None
     _logs: dict[bytes, dict[bytes, bool]] = field(default_factory=dict)
     """For each patient whose log was read since the last submission, whether each access in it was allowed."""
+    _replacements: list[JournalEntry] = field(default_factory=list)
+    """The accesses that were signed again since the last submission."""
 
     async def send_in_order(self, expired: Sequence[JournalEntry], fresh: Sequence[JournalEntry]) -> bool:
         """Settle the expired accesses and then send the fresh ones, and return whether the chain answered."""
@@ -175,23 +187,40 @@ class _Settlement:
     async def send(self, waiting: Sequence[JournalEntry]) -> bool:
         """Submit accesses in batches, and return whether the chain answered for all of them."""
         undecided = set[AccountKey]()  # These readers' later accesses would be refused as too far ahead.
+        unsettled = list[tuple[JournalEntry, Outcome]]()
         for batch in _batches(waiting):
             if not (part := [one for one in batch if one.transaction.body.sender not in undecided]):
                 continue
-            outcomes = await self.ledger.send_all([one.transaction.data for one in part])
-            self._logs.clear()
-            results = list(zip(part, outcomes, strict=True))
-            await self.backlog.drop([entry for entry, outcome in results if _is_finished(entry, outcome)])
-            for entry, outcome in results:
+            for entry, outcome in await self._submit(part):
                 if isinstance(outcome, Unavailable):
                     undecided.add(entry.transaction.body.sender)
                 elif not _is_finished(entry, outcome):
-                    try:
-                        await self._settle(entry, outcome)
-                    except Rejected as error:  # One patient or reader must not hold up all the others.
-                        shown = sum(one.is_shown for one in self.backlog.entries)
-                        _log.warning("journal_not_sent", waiting=shown, code=error.code.name)
-        return not undecided
+                    unsettled.append((entry, outcome))
+        return await self._settle_all(unsettled, is_answering=not undecided)
+
+    async def _submit(self, entries: Sequence[JournalEntry]) -> list[tuple[JournalEntry, Outcome]]:
+        """Submit one batch, remove the accesses that need nothing more, and return all outcomes."""
+        outcomes = await self.ledger.send_all([one.transaction.data for one in entries])
+        self._logs.clear()
+        results = list(zip(entries, outcomes, strict=True))
+        await self.backlog.drop([entry for entry, outcome in results if _is_finished(entry, outcome)])
+        return results
+
+    async def _settle_all(self, unsettled: Sequence[tuple[JournalEntry, Outcome]], *, is_answering: bool) -> bool:
+        """Settle accesses and send their replacements while the chain answers. Return whether it still does."""
+        for place, (entry, outcome) in enumerate(unsettled, start=1):
+            try:
+                await self._settle(entry, outcome)
+            except Rejected as error:  # One patient or reader must not hold up all the others.
+                shown = sum(one.is_shown for one in self.backlog.entries)
+                _log.warning("journal_not_sent", waiting=shown, code=error.code.name)
+            if not is_answering:
+                self._replacements.clear()
+            elif self._replacements and (place == len(unsettled) or _fills_a_batch(self._replacements)):
+                results = await self._submit(self._replacements)
+                is_answering = not any(isinstance(result, Unavailable) for _, result in results)
+                self._replacements.clear()
+        return is_answering
 
     async def _settle(self, entry: JournalEntry, outcome: Outcome) -> None:
         """Remove an access that is logged, replace one that never will be, and leave any other waiting."""
@@ -209,8 +238,8 @@ class _Settlement:
         if is_allowed is None and self.reports is not None and not is_unconfirmed:
             if is_shown or is_report:
                 await self._report(entry, is_shown=is_shown)
-            else:
-                await self.reports.repeat_denial(entry)
+            elif (repeated := await self.reports.repeat_denial(entry)) is not None:
+                self._replacements.append(repeated)
             await self.backlog.drop([entry])
             return
         if is_allowed or not is_shown:
@@ -225,7 +254,7 @@ class _Settlement:
         """Journal a late report, unless the log has one from a second copy of this access."""
         pid = operation_of(entry.transaction).pid
         if self.reports is not None and report_id(entry.transaction) not in await self._logged(pid):
-            await self.reports.report(entry, is_shown=is_shown)
+            self._replacements.append(await self.reports.report(entry, is_shown=is_shown))
 
     async def _was_allowed(self, operation: AccessRequest, outcome: Outcome) -> bool | None:
         """Return the chain's decision, or None if the patient's log does not have the access."""

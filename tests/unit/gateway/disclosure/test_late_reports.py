@@ -81,7 +81,7 @@ async def test_an_access_that_the_chain_denies_afterwards_is_logged_as_shown(pla
 
 
 @pytest.mark.parametrize(("has_left", "is_old_journal"), [(False, False), (True, False), (False, True)])
-async def test_no_outage_is_too_long(place: Place, has_left: bool, is_old_journal: bool) -> None:
+async def test_no_outage_is_too_long(place: Place, monkeypatch, has_left: bool, is_old_journal: bool) -> None:
     """The transactions expire twice. The reader may have left meanwhile, or release 0.2.0 wrote the journal."""
     await outage(place)
     assert (await place.get("Observation/virus")).status_code == 404
@@ -90,10 +90,19 @@ async def test_no_outage_is_too_long(place: Place, has_left: bool, is_old_journa
     shown_ms, reader = place.chain.now_ms, place.log("ann")[0].actor
     place.staff("audit,auditor,", *([] if has_left else ["dr-weber,physician,"]))
     nonces = [one.transaction.body.nonce for one in waiting(place)]
+    journal = place.running.decisions.journal
+
+    async def stall_and_journal(*given):
+        place.node.is_stuck = True
+        return await journal(*given)
+
     for _ in range(2):
         place.chain.now_ms += 30 * HOUR_MS
         place.node.is_stuck = False  # The node says that they have expired, and the chain stops again before they land.
-        await send_journal(place, rounds=1)
+        with monkeypatch.context() as patch:
+            patch.setattr(place.running.decisions, "journal", stall_and_journal)
+            await send_journal(place, rounds=1)
+    place.node.is_stuck = False
     assert len(place.log("ann")) == 1
     # New nonces could be too far ahead of the last one that the chain has seen.
     assert [one.transaction.body.nonce for one in waiting(place)] == nonces

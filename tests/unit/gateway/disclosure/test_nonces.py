@@ -10,6 +10,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
 from p2pledger.gateway.disclosure import submissions
 from p2pledger.gateway.disclosure.access_log import log_with_gaps
+from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.disclosure.journal.signed_access import operation_of
 from p2pledger.gateway.folder import STAFF
@@ -140,6 +141,27 @@ async def test_accesses_that_wait_for_an_enrolment_hold_up_no_others(place: Plac
     await send_journal(place)
     log = await log_with_gaps(place.running.directory.custodian, place.running.ledger, pid)
     assert (len(log.lines) + len(log.newer), len(place.running.journal)) == (2 * count, 0)
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_overtaken_accesses_are_logged_in_one_round_while_their_reader_goes_on(place: Place, monkeypatch) -> None:
+    await read_in_outage(place, count := 2 * NONCE_WINDOW // LANES)
+    place.node.is_stuck = place.running.decisions.is_degraded = False
+    await works_elsewhere(place, windows=4)
+    place.chain.now_ms += 60_000
+    place.chain.tick()
+    report, reported = LateReports.report, []
+
+    async def read_meanwhile(reports, entry, **more):
+        reported.append(entry)
+        if len(reported) % 8 == 0:
+            assert (await place.get("Observation/pulse")).status_code == 200
+        return await report(reports, entry, **more)
+
+    monkeypatch.setattr(LateReports, "report", read_meanwhile)
+    await send_journal(place, rounds=1)
+    assert (len(reported), len(place.running.journal)) == (count, 0)
+    assert len(place.log("ann")) == 1 + count + count // 8
 
 
 async def in_emergency(place: Place, path: str) -> int:
