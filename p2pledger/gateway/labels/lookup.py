@@ -379,8 +379,9 @@ class LabelLookup:
         """Return whether a record names a visit in another chart, and could not reveal what that was about."""
         if need.kind not in VISITS or need.name is None or tells_of_visit(need.heir.related):
             return False
-        owners, heirs = (self._labeller.upstream.owners(one) for one in (visit, need.heir.item))
-        return len(owners) == 1 and owners.isdisjoint((*self._fetcher.patients, *heirs))
+        owners = self._labeller.upstream.owners(visit)
+        is_elsewhere = len(owners) == 1 and owners.isdisjoint(self._fetcher.patients)
+        return is_elsewhere and owners.isdisjoint(self._labeller.upstream.owners(need.heir.item))
 
     async def _is_another_persons(self, visit: ExtractedResource) -> bool:
         """Return whether a visit's patient was born on another day, as a mother was. A duplicate's labels must pass."""

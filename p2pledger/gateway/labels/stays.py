@@ -31,9 +31,13 @@ def is_stay(item: ExtractedResource) -> bool:
 
 def unmarked(item: ExtractedResource) -> ExtractedResource:
     """Return a visit without its `kept_marks`, which tell that it passes on a label, and any other record as it is."""
-    if item.resource_type not in VISITS or without_marks(item.resource) is item.resource:
+    if item.resource_type not in VISITS or not item.derived(_has_marks):
         return item
     return _in_place_of(as_stored(item), edited({**without_marks(editable(item))}))
+
+
+def _has_marks(item: ExtractedResource) -> bool:
+    return without_marks(item.resource) is not item.resource
 
 
 def like_reduced(item: ExtractedResource) -> ExtractedResource:

@@ -661,9 +661,10 @@ class Upstream:
         silent, wait_s = _silent_types.get() or (set(), inf)
         kind = re.split("[/?]", url.removeprefix(f"{self.base}/"), maxsplit=1)[0]
         if kind not in silent:
-            with trio.move_on_after(wait_s) as waiting, trio.move_on_after(_response_limit_s.get()):
+            limit_s = min(wait_s, _response_limit_s.get())
+            with trio.move_on_after(limit_s) if limit_s < inf else nullcontext():
                 return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
-            if waiting.cancelled_caught:
+            if limit_s == wait_s:
                 silent.add(kind)
         raise RequestError(NO_UPSTREAM, _NO_ANSWER)
 

@@ -36,6 +36,7 @@ from p2pledger.health.fhir.spans import ExtractedResource, Resource
 from p2pledger.moved import names_of
 
 T = TypeVar("T")
+_TYPE_AND_ID = re.compile(r"([A-Za-z]+)/([A-Za-z0-9.-]+)")
 _PASS_NOTHING = frozenset(
     {"Patient", "RelatedPerson", "Person", "Group", "Practitioner", "PractitionerRole", "Organization", "Location"}
     | {"OrganizationAffiliation", "HealthcareService", "Endpoint"}
@@ -272,7 +273,7 @@ def links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
     if element == "education":  # Immunization.education.reference is the URL of a leaflet.
         return
     logical = list(_logical(value, element))
-    stated, targets = value.get("type"), list(_literal(value)) or logical
+    stated, targets = value.get("type"), _literal(value) or logical
     implied = local_id(stated) if stated and isinstance(stated, str) else None
     also = next((Link(*one, element) for one in logical if one not in targets), None)
     for kind, name in targets:
@@ -454,10 +455,13 @@ def _objects(item: ExtractedResource) -> list[tuple[Mapping[str, Any], str]]:
     ]
 
 
-def _literal(value: Mapping[str, Any]) -> Iterator[tuple[str | None, str]]:
+def _literal(value: Mapping[str, Any]) -> list[tuple[str | None, str]]:
     address = value.get("reference") or value.get("url")
-    if isinstance(address, str) and not address.startswith("#"):
-        yield from _addressed(address, is_reference="reference" in value)
+    if not isinstance(address, str) or address.startswith("#"):
+        return []
+    if "reference" in value and (plain := _TYPE_AND_ID.fullmatch(address)):  # Nearly all are, and this is quicker.
+        return [(plain[1], plain[2])]
+    return [*_addressed(address, is_reference="reference" in value)]
 
 
 def _logical(value: Mapping[str, Any], element: str) -> Iterator[tuple[str | None, str]]:

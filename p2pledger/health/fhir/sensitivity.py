@@ -158,12 +158,12 @@ def _no_tags(system: str, code: str) -> None:
 
 def marks(value: Any, tags: Tags = _no_tags) -> set[Label]:
     """Return the sensitive labels that the source has put on a resource, at any depth. Empty for a normal one."""
-    return {label for found in _marks(value, tags, with_codes=True) for label in found}
+    return _add_marks(set(), value, tags, with_codes=True)
 
 
 def has_security_label(value: Any, tags: Tags = _no_tags) -> bool:
     """Return whether `marks` finds a label in a security element, rather than a sensitivity code used as content."""
-    return any(_marks(value, tags, with_codes=False))
+    return bool(_add_marks(set(), value, tags, with_codes=False))
 
 
 def explicit_marks(value: Any) -> dict[tuple[str, str], Mapping[str, Any]]:
@@ -206,23 +206,24 @@ def _security_labels(value: Any) -> Iterator[Any]:
             yield {"system": _CONFIDENTIALITY, "code": one["confidentiality"]}
 
 
-def _marks(value: Any, tags: Tags, *, with_codes: bool) -> Iterator[tuple[Label, ...]]:
-    if isinstance(value, list):
-        for item in value:
-            yield from _marks(item, tags, with_codes=with_codes)
-    elif isinstance(value, dict):
-        if with_codes and isinstance(value.get("code"), str) and (labels := _coded(value)):
-            yield labels
-        meta = value.get("meta")
-        if isinstance(meta, dict) and "security" in meta:
-            yield from (_mark(one, tags) for one in _each(_reasons(meta.get("security"), tags)))
+def _add_marks(found: set[Label], value: Any, tags: Tags, with_codes: bool) -> set[Label]:
+    """Add a value's labels to `found`, and return that. This visits every element of every record."""
+    if isinstance(value, dict):
+        if with_codes and "code" in value and isinstance(value["code"], str):
+            found.update(_coded(value))
+        if "meta" in value and isinstance(meta := value["meta"], dict) and "security" in meta:
+            found.update(*(_mark(one, tags) for one in _each(_reasons(meta["security"], tags))))
         if "securityLabel" in value:
-            yield from (_mark(one, tags) for one in _each(_reasons(value["securityLabel"], tags)))
+            found.update(*(_mark(one, tags) for one in _each(_reasons(value["securityLabel"], tags))))
         if "confidentiality" in value:
-            yield _mark({"system": _CONFIDENTIALITY, "code": value["confidentiality"]}, tags)
+            found.update(_mark({"system": _CONFIDENTIALITY, "code": value["confidentiality"]}, tags))
         for name, member in value.items():
-            if not isinstance(member, str):
-                yield from _marks(_reasons(member, tags) if name in _MARKED else member, tags, with_codes=with_codes)
+            if type(member) is not str:
+                _add_marks(found, _reasons(member, tags) if name in _MARKED else member, tags, with_codes)
+    elif isinstance(value, list):
+        for item in value:
+            _add_marks(found, item, tags, with_codes)
+    return found
 
 
 def _reasons(marks: Any, tags: Tags) -> Any:
