@@ -118,6 +118,16 @@ class RequestSearch(Value, frozen=True):
         except StopIteration as end:
             return list(end.value)
 
+    def allowed_places(self, is_allowed: Callable[[RecordGroup], bool]) -> frozenset[int]:
+        """Return the places in the groups that `run` would return, without the work of joining those groups."""
+        every = range(len(self.index.entries))
+        left = set(every)
+        for variant in self.variants:
+            if not left:
+                break
+            left.difference_update(*[kind.places for kind in self._kinds(sorted(left), variant) if is_allowed(kind)])
+        return frozenset(every).difference(left)
+
     async def run_remotely(
         self, are_allowed: Callable[[Sequence[RecordGroup]], Awaitable[Sequence[bool]]]
     ) -> list[RecordGroup]:

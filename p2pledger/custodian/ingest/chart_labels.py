@@ -14,6 +14,7 @@ from itertools import compress
 from typing import Any, TypeAlias
 
 from cachetools import LRUCache
+from msgspec import structs
 
 from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
 from p2pledger.custodian.ingest.kept_labels import kept_labels
@@ -250,7 +251,7 @@ def _with_targets(facts: RecordFacts, entry: ManifestEntry, addresses: Mapping[i
     added = ((kind, name) for kind, _, name in targets if "Encounter" in (kind, entry.resource_type))
     references = (*facts.links.references, *added)
     names = facts.links.names.union([entry.resource_id] if entry.resource_id else [])
-    return replace(facts, links=replace(facts.links, references=references, names=names))
+    return replace(facts, links=structs.replace(facts.links, references=references, names=names))
 
 
 def _lacking_in(copies: Iterable[ManifestEntry], stay: ManifestEntry) -> set[Label]:

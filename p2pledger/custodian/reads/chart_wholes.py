@@ -185,7 +185,7 @@ class ChartWholes:
             return None
         ties = RecordTies.of(parsed(data))
         meant = {local_id(address): target.partition("/")[2] for address, target in addresses.items()}
-        links = tuple((tie, replace(one, name=meant.get(one.name, one.name))) for tie, one in ties.links)
+        links = tuple((tie, structs.replace(one, name=meant.get(one.name, one.name))) for tie, one in ties.links)
         return replace(ties, id=stated.id, names=ties.names | stated.names, links=links)
 
 
@@ -206,7 +206,7 @@ def _renamed(record: _Stored, taken: Collection[tuple[str, str]]) -> _Stored:
         return _OTHERS + old if (kind, old) in taken else old
 
     ties, visit = record.ties, record.entry.encounter
-    links = tuple((tie, replace(one, name=name(one.kind, one.name))) for tie, one in ties.links)
+    links = tuple((tie, structs.replace(one, name=name(one.kind, one.name))) for tie, one in ties.links)
     ties = replace(
         ties, id=name(ties.kind, ties.id), names=frozenset(name(ties.kind, x) for x in ties.names), links=links
     )

@@ -13,13 +13,14 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from math import inf
 
 import structlog
 import trio
+from msgspec import structs
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.gateway.labels.belonging import BelongingLookup, Surroundings
@@ -184,7 +185,7 @@ class _Record:
         """Drop the references to a record, so that nothing is inherited from it even if another record needs it."""
         names, kinds = target.derived(RecordLinks.of).names, (None, target.resource_type)
         kept = tuple((kind, name) for kind, name in self.related.references if kind not in kinds or name not in names)
-        self.related = replace(self.related, references=kept)
+        self.related = structs.replace(self.related, references=kept)
 
 
 class _Need(Value, frozen=True):
@@ -460,6 +461,6 @@ def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:
             if one.also and one.also.name not in names.get((one.kind or "", one.name), ())
         ]
         if others:
-            record.links = [*(replace(one, also=None) for one in record.links), *others]
+            record.links = [*(structs.replace(one, also=None) for one in record.links), *others]
             changed.append(record)
     return changed

@@ -7,6 +7,7 @@ together go into one request, so usually only one is sent.
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from typing import TypeAlias
 
 from msgspec import structs
 
@@ -44,6 +45,8 @@ from p2pledger.records.tickets import Ticket
 from p2pledger.records.wholes import Whole, with_wholes
 from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import ConsentCard
+
+_Decide: TypeAlias = Callable[[AccessRequest, Applicant], Decision]
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,35 +269,42 @@ class Chart:
 
     def predict(self, requester: Requester, index: ChartIndex) -> frozenset[int]:
         """Return the positions of the records that the chain should allow."""
-        return frozenset[int]().union(*(one.places for one in self.trials(requester, index)))
+
+        def is_allowed(group: RecordGroup) -> bool:
+            return self._if_allowed(requester, index.at(group.places), group.variant, self._decide) is not None
+
+        return self._request_search(requester, index).allowed_places(is_allowed)
 
     def trials(self, requester: Requester, index: ChartIndex) -> list[Trial]:
         """Return as few unsigned requests as possible for all the records that the chain should allow."""
         return self._search(requester, index, self._decide)
 
-    def _search(
-        self, requester: Requester, index: ChartIndex, decide: Callable[[AccessRequest, Applicant], Decision]
-    ) -> list[Trial]:
-        allowed, who = dict[tuple[int, ...], Trial](), requester.applicant
+    def _search(self, requester: Requester, index: ChartIndex, decide: _Decide) -> list[Trial]:
+        allowed = dict[tuple[int, ...], Trial]()
 
         def is_allowed(group: RecordGroup) -> bool:
-            some = index.at(group.places)
-            try:
-                operation = _unsigned(requester, some, group.variant)
-            except InvalidInput:
-                return False
-            decision = decide(operation, who)
-            if wholes := some.wholes:
-                decision = self.judge.restrict(decision, with_wholes(operation, wholes), who)
-            if is_ok := decision.code is Code.OK:
+            if (operation := self._if_allowed(requester, index.at(group.places), group.variant, decide)) is not None:
                 allowed[group.places] = Trial(operation, frozenset(group.places), group.variant)
-            return is_ok
+            return operation is not None
 
+        return [allowed[group.places] for group in self._request_search(requester, index).run(is_allowed)]
+
+    def _request_search(self, requester: Requester, index: ChartIndex) -> RequestSearch:
         named = NamedByConsents.of(self.scopes).records
-        groups = RequestSearch(index, requester.purpose, variants(self.cards, by_name=bool(named)), named).run(
-            is_allowed
-        )
-        return [allowed[group.places] for group in groups]
+        return RequestSearch(index, requester.purpose, variants(self.cards, by_name=bool(named)), named)
+
+    def _if_allowed(
+        self, requester: Requester, index: ChartIndex, variant: RequestVariant, decide: _Decide
+    ) -> AccessRequest | None:
+        """Return the unsigned request for all these records, or None if it should be denied."""
+        try:
+            operation, who = _unsigned(requester, index, variant), requester.applicant
+        except InvalidInput:
+            return None
+        decision = decide(operation, who)
+        if wholes := index.wholes:
+            decision = self.judge.restrict(decision, with_wholes(operation, wholes), who)
+        return operation if decision.code is Code.OK else None
 
     def _denial(self, requester: Requester, index: ChartIndex) -> Request:
         """Return a request that the chain will deny, if possible for the true reason."""

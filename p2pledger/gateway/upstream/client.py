@@ -661,8 +661,9 @@ class Upstream:
         silent, wait_s = _silent_types.get() or (set(), inf)
         kind = re.split("[/?]", url.removeprefix(f"{self.base}/"), maxsplit=1)[0]
         if kind not in silent:
-            limit_s = min(wait_s, _response_limit_s.get())
-            with trio.move_on_after(limit_s) if limit_s < inf else nullcontext():
+            if (limit_s := min(wait_s, _response_limit_s.get())) == inf:  # The usual case needs no cancel scope.
+                return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
+            with trio.move_on_after(limit_s):
                 return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
             if limit_s == wait_s:
                 silent.add(kind)

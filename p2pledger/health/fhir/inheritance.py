@@ -34,6 +34,7 @@ from p2pledger.health.fhir.resources import local_id, objects_in
 from p2pledger.health.fhir.sensitivity import Label
 from p2pledger.health.fhir.spans import ExtractedResource, Resource
 from p2pledger.moved import names_of
+from p2pledger.primitives.codec import Value
 
 T = TypeVar("T")
 _TYPE_AND_ID = re.compile(r"([A-Za-z]+)/([A-Za-z0-9.-]+)")
@@ -107,8 +108,7 @@ def nothing() -> Iterable[EarlierRecord]:
     return ()
 
 
-@dataclass(frozen=True, slots=True)
-class RecordLinks:
+class RecordLinks(Value, frozen=True):
     """A record's type, ids, identifiers and references, from which the labels that it inherits are worked out."""
 
     kind: str
@@ -247,8 +247,7 @@ def sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
     return frozenset(one for one in found if one[0] not in VISITS or item.resource_type in _TELL_OF_THE_VISIT)
 
 
-@dataclass(frozen=True, slots=True)
-class Link:
+class Link(Value, frozen=True):
     """A reference that must be followed to find the security labels that a record inherits."""
 
     kind: str | None
@@ -272,10 +271,10 @@ def links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
     """Yield the links in one JSON object. An identifier beside a literal reference becomes its `also`."""
     if element == "education":  # Immunization.education.reference is the URL of a leaflet.
         return
-    logical = list(_logical(value, element))
+    logical = _logical(value, element)
     stated, targets = value.get("type"), _literal(value) or logical
     implied = local_id(stated) if stated and isinstance(stated, str) else None
-    also = next((Link(*one, element) for one in logical if one not in targets), None)
+    also = next((Link(*one, element) for one in logical if one not in targets), None) if logical else None
     for kind, name in targets:
         if kind or implied or element not in _PEOPLE_AND_PLACES:
             yield Link(kind or implied, name, element, also)
@@ -464,11 +463,12 @@ def _literal(value: Mapping[str, Any]) -> list[tuple[str | None, str]]:
     return [*_addressed(address, is_reference="reference" in value)]
 
 
-def _logical(value: Mapping[str, Any], element: str) -> Iterator[tuple[str | None, str]]:
+def _logical(value: Mapping[str, Any], element: str) -> list[tuple[str | None, str]]:
     name = _identifier(value["identifier"]) if "identifier" in value else None
-    if name is not None and "resourceType" not in value and element not in _PEOPLE_AND_PLACES:
-        kind = value.get("type")
-        yield (local_id(kind) if isinstance(kind, str) else None), name
+    if name is None or "resourceType" in value or element in _PEOPLE_AND_PLACES:
+        return []
+    kind = value.get("type")
+    return [(local_id(kind) if isinstance(kind, str) else None, name)]
 
 
 def _addressed(address: str, *, is_reference: bool) -> Iterator[tuple[str | None, str]]:

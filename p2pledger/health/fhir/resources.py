@@ -50,7 +50,10 @@ def _collect(value: Any, element: str, found: list[tuple[dict[str, Any], str]]) 
     if isinstance(value, dict):
         found.append((value, element))
         for member, inner in value.items():
-            if type(inner) is not str:
+            if type(inner) is list:  # Every record is walked, and most elements are lists.
+                for item in inner:
+                    _collect(item, member, found)
+            elif type(inner) is not str:
                 _collect(inner, member, found)
     elif isinstance(value, list):
         for item in value:
