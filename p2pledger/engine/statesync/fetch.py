@@ -88,6 +88,8 @@ class _Peer:
     answer_ms: int = ANSWER_MS
     """How long this peer seems to need for a reply. A time-out doubles it, and a quick reply halves it."""
     pause_ms: int = PAUSE_MS
+    failed_ms: int = 0
+    """When we last gave up on a request to this peer. The peer that failed last is asked last."""
     was_silent: bool = False
     """Whether the peer has failed to help, so that a checkpoint is chosen without waiting for it."""
     empty_answers: int = 0
@@ -154,7 +156,8 @@ class StateFetcher:
                 self._give_up(peer, now)
         yield from self._aim(links)
         yield from self._report_progress(now)
-        for node in links:
+        # A wait can outlast a backoff, so in a fixed order two silent peers would pass a request back and forth.
+        for node in sorted(links, key=lambda one: self._peer(one).failed_ms):
             peer = self._peer(node)
             if peer.request is not None or now < peer.until_ms:
                 continue
@@ -214,6 +217,7 @@ class StateFetcher:
         if peer.shown is None or peer.pause_ms >= FORGET_PAUSE_MS or peer.empty_answers > peer.patience:
             peer.shown, peer.was_silent = None, True
         self._release(peer)
+        peer.failed_ms = now
         peer.until_ms, peer.pause_ms = now + peer.pause_ms, min(2 * peer.pause_ms, PAUSE_MS_MAX)
 
     def _release(self, peer: _Peer) -> None:

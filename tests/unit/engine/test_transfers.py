@@ -217,6 +217,17 @@ def test_the_download_finishes_when_every_reply_takes_longer_than_the_first_dead
     assert "state_refused" not in late.notes
 
 
+@pytest.mark.parametrize("helpful", range(LATE))
+def test_two_peers_that_only_offer_a_state_do_not_keep_the_third_from_being_asked(helpful: int) -> None:
+    """Their time-outs lengthen the wait, so the backoff of one has ended whenever the other's request is given up."""
+
+    def only_offers(source: int, target: int, message: PeerMessage) -> PeerMessage | None:
+        is_data = isinstance(message, Transfer) and not isinstance(message.part, StateShown)
+        return None if is_data and source not in (helpful, LATE) else message
+
+    assert "state_taken" in arrives(street(only_offers), 60_000).notes
+
+
 @pytest.mark.usefixtures("small_answers")
 def test_it_resumes_where_it_was_interrupted() -> None:
     """It dies every half second; what it has, it does not ask for again."""
