@@ -20,7 +20,8 @@ def with_advice(advice: Mapping[Code, str]) -> Iterator[None]:
     try:
         yield
     except (Refused, Rejected) as refusal:
-        if refusal.code in advice:
+        is_senders_limit = isinstance(refusal, Rejected) and refusal.code == Code.E_QUOTA  # No contract has run.
+        if refusal.code in advice and not is_senders_limit:
             refusal.add_note(advice[refusal.code])
         raise
 
