@@ -54,7 +54,7 @@ MEANINGS = {
     "P17": "A change of the validator set did not complete",
     "P19": "A validator voted without a complete vote journal",
     "P20": "A restarted validator signed before it had made sure what it signed earlier",
-    "P21": "Block sync between honest nodes failed",
+    "P21": "An honest node refused another's message, or could not sync blocks from it",
     "I-1": "A key share was confirmed or released without authorisation",
     "I-2": "A key share was released after the authorisation had ended",
     "I-3": "A record opened with too few key shares, or did not open with enough",

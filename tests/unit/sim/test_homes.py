@@ -5,6 +5,7 @@ import pytest
 from p2pledger.consensus.journal import VoteRecord
 from p2pledger.primitives.codec import encode
 from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.invariants import in_words
 from tests.unit.sim.histories import History
 
 
@@ -64,8 +65,9 @@ def test_what_is_lost_once_more_is_missed() -> None:
 def test_an_honest_node_that_is_called_a_liar_shows_a_fault() -> None:
     """P21: what an honest node serves verifies, however it came by it."""
     History(3).observer.accused(1, 3, "a block does not hang on the one before")
-    with pytest.raises(InvariantBroken, match=r"^P21: node 1 blamed honest node 2"):
+    with pytest.raises(InvariantBroken, match=r"^P21: node 1 blamed honest node 2") as broken:
         History(3).observer.accused(1, 2, "a block does not hang on the one before")
+    assert in_words(str(broken.value)).startswith("An honest node refused another's message")
 
 
 def test_whoever_runs_and_does_not_vote_on_new_heights_is_absent() -> None:
