@@ -2,7 +2,7 @@
 
 import json
 from collections import Counter
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from itertools import count
 from types import SimpleNamespace
 from typing import get_args
@@ -72,7 +72,7 @@ class Caller:
         await self.ledger.submit_all([[self.beds.operation("book")]] * calls)
 
 
-def with_caller(folder, story, kind="service", members=1):
+def with_caller(folder, story, kind="service", members=1, connections=1):
     homes = founded(folder, ["North", "South", "East", "West"][:members])
 
     async def main(running, ledger):
@@ -80,9 +80,13 @@ def with_caller(folder, story, kind="service", members=1):
         for home in homes[:-1]:
             await ledger.as_account(home.office().account).submit(CastVote(1, True))
         person = await joined(running, homes[0], 1, kind)
-        async with running.ledger(person.signing) as own:
-            with closing(CallJournal(None, [own.founding.chain])) as journal:
-                await story(Caller(await contracts.open_contract(own, "beds"), journal))
+        async with AsyncExitStack() as stack:
+            callers = []
+            for _ in range(connections):
+                own = await stack.enter_async_context(running.ledger(person.signing))
+                journal = stack.enter_context(closing(CallJournal(None, [own.founding.chain])))
+                callers.append(Caller(await contracts.open_contract(own, "beds"), journal))
+            await story(*callers)
 
     live(homes, WALL_START_MS, main)
 
@@ -105,6 +109,22 @@ def test_a_shortage_leaves_a_quarter_of_the_limit_and_every_freed_bed_is_booked(
         assert (reply.status_code, json.loads(reply.body)["reason"], again.transaction) == (409, "no free bed", None)
 
     with_caller(tmp_path, story)
+
+
+def test_connections_that_share_a_key_do_not_reach_its_limit_together(tmp_path):
+    async def story(*callers):
+        states = Counter()
+
+        async def rush(caller):
+            states.update(await caller.rush(60))
+
+        async with trio.open_nursery() as nursery:
+            for caller in callers:
+                nursery.start_soon(rush, caller)
+        assert states == {"refused": 60 * len(callers)}
+        assert (await callers[0].call("release")).state == "committed"
+
+    with_caller(tmp_path, story, members=4, connections=8)
 
 
 def test_the_limit_still_holds_and_a_call_beyond_it_is_not_signed(tmp_path):
@@ -131,7 +151,7 @@ def test_only_staff_get_trials_and_only_after_half_of_their_refusals(tmp_path, k
 def test_one_node_cannot_refuse_a_good_call(tmp_path, monkeypatch):
     codes = [Code.OK, Code.E_CONTRACT]
 
-    async def answer(self, account, request):
+    async def answer(self, session, request):
         return TrialReply(request.id, codes.pop(), 1)
 
     async def story(caller):

@@ -156,7 +156,7 @@ class Server(LedgerServer):
             case contract_api.GetRows():
                 return await self._rows(session, request)
             case contract_api.TryCall():
-                return await self.trials.answer(session.account, request)
+                return await self.trials.answer(session, request)
             case api.GetLog():
                 await self.receipts.seal_state()
                 return self._log(session, request)
