@@ -44,6 +44,7 @@ from p2pledger.health.wire.dry_run_api import JudgeAccess
 from p2pledger.health.wire.lease_api import LeaseQuery
 from p2pledger.home.home import Home
 from p2pledger.network.clients import ClientServer, Decided, Session
+from p2pledger.network.ledger_api import Refusal
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.row_feed import RowFeed
 from p2pledger.node.genesis.ceremony import create_consortium
@@ -124,7 +125,22 @@ class StoppableNode(TownNode):
             self.asked["chain: SubmitMany"] += 1
         if self.is_stuck and isinstance(request, SubmitMany):
             return True
+        if isinstance(request, SubmitMany) and not queries.may_see_all(session.account, self.chain.state):
+            decided = self._withholding(session, request, decided)
         return super().take(session, request, decided)
+
+    def _withholding(self, session: Session, request: SubmitMany, decided: Decided) -> Decided:
+        """Hide what a real node hides about other senders' transactions: the events, and the receipt of a repeat."""
+        bodies = enumerate(parse(data).body for data in request.transactions)
+        others = {place: (body.sender, body.nonce) for place, body in bodies if body.sender != session.account}
+        repeated = {place for place, key in others.items() if key in self.chain.receipts}
+
+        def tell(reply: Any) -> None:
+            receipts = ((at, one.pruned() if at in others else one) for at, one in reply.receipts if at not in repeated)
+            used = (Refusal(at, Code.E_NONCE, "the nonce was used") for at, _ in reply.receipts if at in repeated)
+            decided(replace(reply, receipts=tuple(receipts), refusals=(*reply.refusals, *used)))
+
+        return tell
 
     def outcome(self, place: int, data: bytes) -> tuple[int, Executed | Rejected]:
         if parse(data).body.expires_ms < self.chain.now_ms:

@@ -225,11 +225,12 @@ class _Settlement:
     async def _settle(self, entry: JournalEntry, outcome: Outcome) -> None:
         """Remove an access that is logged, replace one that never will be, and leave any other waiting."""
         transaction, operation, is_shown = entry.transaction, operation_of(entry.transaction), entry.is_shown
-        is_stale = isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE
+        # The log comes first: a node also answers E_NONCE if the gateway repeats a reader's executed transaction.
+        is_allowed = await self._was_allowed(operation, outcome)
+        is_stale = is_allowed is None and isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE
         if is_stale and self.decisions is not None and await self.decisions.renumber(transaction):
             await self.backlog.drop([entry])
             return
-        is_allowed = await self._was_allowed(operation, outcome)
         is_report = shown_in_outage_ms(operation.access_id) is not None
         if is_allowed is None and not self._is_lost(transaction, outcome):
             return

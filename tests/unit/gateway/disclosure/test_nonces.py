@@ -1,5 +1,7 @@
 """A reader's nonces, after much reading at another gateway of the hospital (F-72), in an outage or for a long list."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 
@@ -65,6 +67,26 @@ async def test_a_denial_with_such_a_number_is_signed_again(place: Place) -> None
         await send_once(running.directory.custodian, running.ledger, running.journal, decisions=running.decisions)
         assert [line.decision for line in place.log("ann")] == logged
     assert len(running.journal) == 0
+
+
+async def test_a_logged_denial_is_not_signed_again_while_the_log_cannot_be_read(place: Place, monkeypatch) -> None:
+    """Each copy would fail as a duplicate and count against the reader's quota, until she could open no chart."""
+    place.patient("ann", observation("pulse"), observation("virus", **HIV))
+    place.consent("ann")
+    assert (await place.get("Observation/virus")).status_code == 404
+    place.node.submitted.clear()
+
+    async def fail(*_) -> None:
+        raise Unavailable("the vault service is down")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(CustodianClient, "remaining_lines", fail)
+        for _ in range(4):
+            with suppress(Unavailable):
+                await send_journal(place, rounds=1)
+    await send_journal(place, rounds=2)
+    assert ([line.decision for line in place.log("ann")], len(place.running.journal)) == ([Code.E_LABEL], 0)
+    assert len({*place.node.submitted}) == 1
 
 
 async def read_in_outage(place: Place, count: int) -> None:
@@ -160,6 +182,8 @@ async def test_overtaken_accesses_are_logged_in_one_round_while_their_reader_goe
 
     monkeypatch.setattr(LateReports, "report", read_meanwhile)
     await send_journal(place, rounds=1)
+    assert len(place.log("ann")) == 1 + count + count // 8
+    await send_journal(place, rounds=1)  # The gateway learns the decisions from the log, and not from the receipts.
     assert (len(reported), len(place.running.journal)) == (count, 0)
     assert len(place.log("ann")) == 1 + count + count // 8
 
