@@ -22,7 +22,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.access import leases
 from p2pledger.health.access.log import LogLine, decode_line
 from p2pledger.health.fhir.compartments import CLASSES, class_of
-from p2pledger.health.fhir.sensitivity import IMPLIED, LABELS
+from p2pledger.health.fhir.sensitivity import IMPLIED, LABELS, UNRESOLVED
 from p2pledger.health.identity.credentials import Credential
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives import limits
@@ -60,12 +60,14 @@ def classes_in(line: LogLine, custodian: Custodian) -> tuple[str, ...]:
     """
     if leases.is_opening(line):
         return ()
-    known = (*LABELS, *IMPLIED) if line.sensitive_labels else ()
+    known = (*LABELS, *IMPLIED, UNRESOLVED) if line.sensitive_labels else ()
     labels = sorted(one for one in known if label_handle(custodian, line.pid, one) in line.labels)
     label_sets = chain.from_iterable(combinations(labels, size) for size in range(len(labels) + 1))
     unnamed, found = set[bytes](line.compartments), set[str]()
     for some in islice(label_sets, _LABEL_SETS_MAX):
-        handles = {custodian.handle(line.pid, "compartment", compartment_name(one, some)): one for one in CLASSES}
+        spellings = {some, tuple(sorted({label.upper() for label in some}))}  # A gateway writes them all in capitals.
+        names = {compartment_name(one, spelling): one for one in CLASSES for spelling in spellings}
+        handles = {custodian.handle(line.pid, "compartment", name): one for name, one in names.items()}
         found.update(handles[one] for one in unnamed & handles.keys())
         unnamed -= handles.keys()
         if not unnamed:

@@ -9,13 +9,14 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from p2pledger.gateway.labels.handles import has_readable_date, is_plain
-from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
+from p2pledger.gateway.labels.lookup import LabelLookup
 from p2pledger.gateway.labels.stays import is_stay, like_reduced, unmarked
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart, NamedByConsents
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.upstream.notices import CLOSED_BY_MERGE, IN_DOUBT
 from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.fhir.sensitivity import UNRESOLVED
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
 from p2pledger.records.chart_index import ChartIndex

@@ -17,7 +17,7 @@ from msgspec import structs
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.gateway.labels.belonging import Surroundings
-from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
+from p2pledger.gateway.labels.lookup import LabelLookup
 from p2pledger.gateway.labels.origins import Origins
 from p2pledger.gateway.precheck.chart import NamedByConsents
 from p2pledger.gateway.single_flight import SingleFlight
@@ -28,7 +28,7 @@ from p2pledger.health.fhir.belonging import ChartGraph
 from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.health.fhir.compartments import CLASSES, RELATED_CLASSES, ResourceClass, class_of, further_classes
 from p2pledger.health.fhir.origins import IN_THE_NAME_OF, NO_ENCOUNTER, UNKNOWN, OriginResolver
-from p2pledger.health.fhir.sensitivity import Label
+from p2pledger.health.fhir.sensitivity import UNRESOLVED, Label
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef, record_handle
 from p2pledger.health.vocabulary import Months

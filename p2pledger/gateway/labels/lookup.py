@@ -45,7 +45,7 @@ from p2pledger.health.fhir.inheritance import (
     tells_of_visit,
 )
 from p2pledger.health.fhir.kept_marks import transfer_marks, transfers_of
-from p2pledger.health.fhir.sensitivity import Label, by_reason, has_security_label
+from p2pledger.health.fhir.sensitivity import UNRESOLVED, Label, by_reason, has_security_label
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import InvalidInput
@@ -54,8 +54,6 @@ from p2pledger.service.http.errors import Fault
 
 _log = structlog.get_logger()
 
-UNRESOLVED = "UNRESOLVED"
-"""The label of a record that could have any label. No consent lists it, so only a consent for all labels covers it."""
 LOOKUP_FAILED = "Records may be missing, because a lookup needed to check them against consent has failed."
 NOT_INDEXED = "The newest records are held back until the upstream server has indexed them. Try again shortly."
 EMERGENCY_S = 1.0

@@ -9,7 +9,7 @@ from typing import Any
 
 from p2pledger.client.times import instant
 from p2pledger.gateway.errors import NO_UPSTREAM
-from p2pledger.gateway.labels.lookup import UNRESOLVED, Labeller, LabelLookup
+from p2pledger.gateway.labels.lookup import Labeller, LabelLookup
 from p2pledger.gateway.writes.stored import MALFORMED
 from p2pledger.gateway.writes.unfiltered import UnfilteredRecords
 from p2pledger.health.fhir.editing import editable, edited
@@ -23,7 +23,7 @@ from p2pledger.health.fhir.kept_inheritance import (
 )
 from p2pledger.health.fhir.kept_marks import may_seem_later, transfer_mark, transfers_of
 from p2pledger.health.fhir.kept_protection import keep_labels, keep_sensitivity, keep_values, keep_visit
-from p2pledger.health.fhir.sensitivity import Label
+from p2pledger.health.fhir.sensitivity import UNRESOLVED, Label
 from p2pledger.health.fhir.spans import ExtractedResource, Resource
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.service.http.errors import RequestError

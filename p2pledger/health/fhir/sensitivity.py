@@ -57,6 +57,8 @@ A patient who excluded psychiatry back then did not mean to disclose psychothera
 """
 IMPLIED: tuple[str, ...] = tuple(sorted({one.lower() for labels in _IMPLIES.values() for one in labels} | {"r"}))
 """The labels that other labels can imply, in the lower-case form that `by_reason` uses."""
+UNRESOLVED = "UNRESOLVED"
+"""The label of a record that could have any label. No consent lists it, so only a consent for all labels covers it."""
 _LABELS_MAX = 16
 """The most labels that a record's leaf can hold."""
 

@@ -18,14 +18,14 @@ from trio.testing import MockClock
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.demo.r4_server import R4Server
 from p2pledger.gateway.labels import lookup as chart_labels
-from p2pledger.gateway.labels.lookup import EMERGENCY_S, UNRESOLVED, Labeller
+from p2pledger.gateway.labels.lookup import EMERGENCY_S, Labeller
 from p2pledger.gateway.labels.referrers import REFERRERS
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.traits import PROFILES, ServerTraits
 from p2pledger.health.fhir.code_tables import codings
 from p2pledger.health.fhir.inheritance import Step, identifiers_of, steps_from_referrer
-from p2pledger.health.fhir.sensitivity import restricted
+from p2pledger.health.fhir.sensitivity import UNRESOLVED, restricted
 from p2pledger.health.fhir.spans import ExtractedResource
 from tests.support.health.samples import PATIENTS, bundle
 from tests.unit.gateway.whole_chart_labels import whole_chart_labels

@@ -7,6 +7,8 @@ import pytest
 from starlette.requests import Request
 from starlette.responses import Response
 
+from p2pledger.custodian.access_log.explanations import classes_in
+from p2pledger.health.fhir.compartments import class_of
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.wallet.consents import Scope
 from tests.support.consents import data, deny, permit
@@ -83,6 +85,17 @@ async def test_nothing_that_labelling_needs_blocks_breaking_the_glass(place: Pla
     headers |= {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
     assert ids(await place.get(ORDERS, **headers)) == ["lost", "scan"]
     assert (await place.get("ServiceRequest/scan", **headers)).status_code == 200
+
+
+@pytest.mark.parametrize(("reason", "marks"), [("cold", {}), ("broken", {}), ("cold", HIV), ("broken", HIV)])
+async def test_the_log_names_the_class_of_a_record_whatever_its_labels(place: Place, reason: str, marks: Any) -> None:
+    place.patient("ann", *chart(), order("scan", reason) | marks)
+    (place.folder / "staff.csv").write_text("subject,role,until,emergency\ngateway,clerk,,\ndr-er,physician,,er\n")
+    headers = place.token("dr-er", amr=["pwd", "otp"], auth_time=place.chain.now_ms // 1000)
+    headers |= {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
+    assert (await place.get("ServiceRequest/scan", **headers)).status_code == 200
+    (line,) = place.log("ann")
+    assert classes_in(line, place.organisation.custodian) == (class_of(order("scan", reason)),)
 
 
 @pytest.mark.parametrize(("months", "shown"), [(None, ["pulse", "odd"]), ((200001, 299912), ["pulse"])])
