@@ -12,6 +12,7 @@ import structlog
 
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import outage_access_id, stem_of
+from p2pledger.client.ledger import Outcome
 from p2pledger.gateway.disclosure.decisions import Decisions, with_access_id
 from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operation_of, signed_ms
 from p2pledger.gateway.disclosure.journal.store import JournalEntry, JournalledReader
@@ -67,6 +68,11 @@ class LateReports:
             return None
         request = Request(operation, frozenset(), False, await self._statement(operation))
         return await self._keep(entry.transaction, requester, request, operation.access_id)
+
+    async def outcome_for_reader(self, entry: JournalEntry) -> Outcome | None:
+        """Return what a node tells the reader about their transaction, or None if we cannot tell who they are."""
+        found = await self._sender(entry)
+        return None if found is None else await self.decisions.resend(found[1], entry.transaction)
 
     async def is_waiting(self, named: JournalledReader) -> bool:
         """Return whether the chain has yet to register or resume a reader, or to give them their new role."""

@@ -22,7 +22,7 @@ from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operati
 from p2pledger.gateway.disclosure.journal.store import Backlog, Journal, JournalEntry
 from p2pledger.gateway.disclosure.nonces import NONCE_SPAN
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, P2PLedgerError, ProofError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import decision_of
@@ -35,6 +35,8 @@ _REPLACEMENTS_MAX = NONCE_SPAN // LANES // 2
 """How many of a reader's accesses are signed again before they are sent. The reader's own requests take nonces in
 between, and would move the window past replacements that waited for the next round.
 """
+_UNREADABLE_MAX = 3
+"""How many patients a round passes over because of an error. With more, a service is down, and each costs a wait."""
 _RETRY_MS = 600_000
 """How long after it was signed a failed access is signed again. Each failure counts against the reader's quota."""
 _NONCE_RETRY_MS = 20_000
@@ -176,13 +178,17 @@ class _Settlement:
     """For each patient whose log was read since the last submission, whether each access in it was allowed."""
     _replacements: list[JournalEntry] = field(default_factory=list)
     """The accesses that were signed again since the last submission."""
+    _unreadable: dict[bytes, Exception] = field(default_factory=dict)
+    """The patients whose accesses must wait for the next round, each with the reason."""
 
     async def send_in_order(self, expired: Sequence[JournalEntry], fresh: Sequence[JournalEntry]) -> bool:
         """Settle the expired accesses and then send the fresh ones, and return whether the chain answered."""
         is_done = await self.send(expired)
-        if self.backlog.has_shrunk:  # Their replacements go first, or later nonces could be too far ahead.
-            return is_done
-        return await self.send(fresh) and is_done
+        if not self.backlog.has_shrunk:  # Otherwise replacements may have to go first, or nonces are too far ahead.
+            is_done &= await self.send(fresh)
+        if self._unreadable:
+            raise next(iter(self._unreadable.values()))
+        return is_done
 
     async def send(self, waiting: Sequence[JournalEntry]) -> bool:
         """Submit accesses in batches, and return whether the chain answered for all of them."""
@@ -210,10 +216,15 @@ class _Settlement:
         """Settle accesses and send their replacements while the chain answers. Return whether it still does."""
         for place, (entry, outcome) in enumerate(unsettled, start=1):
             try:
-                await self._settle(entry, outcome)
+                if operation_of(entry.transaction).pid not in self._unreadable:
+                    await self._settle(entry, outcome)
             except Rejected as error:  # One patient or reader must not hold up all the others.
                 shown = sum(one.is_shown for one in self.backlog.entries)
                 _log.warning("journal_not_sent", waiting=shown, code=error.code.name)
+            except (Unavailable, ProofError) as error:
+                self._unreadable[operation_of(entry.transaction).pid] = error
+                if len(self._unreadable) > _UNREADABLE_MAX:
+                    raise
             if not is_answering:
                 self._replacements.clear()
             elif self._replacements and (place == len(unsettled) or _fills_a_batch(self._replacements)):
@@ -227,7 +238,10 @@ class _Settlement:
         transaction, operation, is_shown = entry.transaction, operation_of(entry.transaction), entry.is_shown
         # The log comes first: a node also answers E_NONCE if the gateway repeats a reader's executed transaction.
         is_allowed = await self._was_allowed(operation, outcome)
-        is_stale = is_allowed is None and isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE
+        if is_allowed is None and _is_stale(outcome):
+            outcome = await self._outcome_for_reader(entry, outcome)
+            is_allowed = _decision_in(outcome)
+        is_stale = is_allowed is None and _is_stale(outcome)
         if is_stale and self.decisions is not None and await self.decisions.renumber(transaction):
             await self.backlog.drop([entry])
             return
@@ -250,6 +264,21 @@ class _Settlement:
             # The log says "denied" or nothing. The report is kept as not shown, so that the contradiction counts once.
             await self._report(entry, is_shown=False)
         _log.error("journalled_access_denied", contradicted=await self.backlog.contradict(entry))
+
+    async def _outcome_for_reader(self, entry: JournalEntry, stale: Outcome) -> Outcome:
+        """Find out whether an access that is due for another nonce has in fact executed, and failed.
+
+        Its replacements would fail too, and at the short interval for used nonces would exhaust the reader's quota.
+        """
+        transaction = entry.transaction
+        is_denial = self.decisions is not None and self.decisions.can_renumber(transaction)
+        is_due = is_denial or self._is_lost(transaction, stale)
+        if self.reports is None or not is_due or transaction.body.nonce == NO_NONCE:
+            return stale
+        own = await self.reports.outcome_for_reader(entry)
+        if own is None or isinstance(own, Rejected):
+            return stale
+        return stale if not isinstance(own, Unavailable) and own.code == Code.E_NONCE else own
 
     async def _report(self, entry: JournalEntry, *, is_shown: bool) -> None:
         """Journal a late report, unless the log has one from a second copy of this access."""
@@ -287,6 +316,10 @@ def _is_finished(entry: JournalEntry, outcome: Outcome) -> bool:
     """Return whether the chain has logged an access with a decision that calls for nothing more."""
     is_allowed = _decision_in(outcome)
     return is_allowed is not None and (is_allowed or not entry.is_shown)
+
+
+def _is_stale(outcome: Outcome) -> bool:
+    return isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE
 
 
 def _decision_in(outcome: Outcome) -> bool | None:

@@ -17,7 +17,8 @@ from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.disclosure.journal.signed_access import operation_of
 from p2pledger.gateway.folder import STAFF
 from p2pledger.gateway.people.staff_keys import StaffKeys
-from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.health.access import contracts as access_contracts
+from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
 from p2pledger.primitives.limits import NONCE_WINDOW
 from p2pledger.wallet.consents import revoke_consent
 from tests.unit.gateway.disclosure.test_late_reports import send_journal
@@ -87,6 +88,51 @@ async def test_a_logged_denial_is_not_signed_again_while_the_log_cannot_be_read(
     await send_journal(place, rounds=2)
     assert ([line.decision for line in place.log("ann")], len(place.running.journal)) == ([Code.E_LABEL], 0)
     assert len({*place.node.submitted}) == 1
+
+
+@pytest.mark.parametrize("record", ["pulse", "virus"])
+@pytest.mark.usefixtures("without_leases")
+async def test_an_access_that_has_failed_is_signed_again_only_after_ten_minutes(
+    place: Place, monkeypatch, record
+) -> None:
+    """To the gateway it looks like a used nonce, but each failure counts against the reader's quota."""
+    await read_in_outage(place, 0)
+    await place.get(f"Observation/{record}")
+    place.node.is_stuck = False
+    place.node.submitted.clear()
+
+    def fail(*_) -> None:
+        raise Refused(Code.E_NOT_FOUND)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(access_contracts, "require_decidable", fail)
+        for _ in range(4):
+            await send_journal(place, rounds=2)
+            place.chain.now_ms += 60_000
+    assert (len({*place.node.submitted}), len(place.log("ann")), len(place.running.journal)) == (1, 1, 1)
+    place.chain.now_ms += 600_000
+    await send_journal(place)
+    assert (len(place.log("ann")), len(place.running.journal)) == (2, 0)
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_a_log_that_cannot_be_read_holds_up_no_other_patient(place: Place, monkeypatch) -> None:
+    place.patient("bea", observation("weight"))
+    place.consent("bea")
+    await read_in_outage(place, 2)
+    assert (await place.get("Observation/weight")).status_code == 200
+    place.node.is_stuck, remaining_lines = False, CustodianClient.remaining_lines
+
+    async def fail_for_ann(custodian, pid, *more):
+        if pid == place.people["ann"].did:
+            raise Unavailable("her oldest lines are in an archive that cannot be reached")
+        return await remaining_lines(custodian, pid, *more)
+
+    monkeypatch.setattr(CustodianClient, "remaining_lines", fail_for_ann)
+    with pytest.raises(Unavailable, match="archive"):
+        await send_journal(place, rounds=1)
+    waiting = [operation_of(one.transaction).pid for one in place.running.journal.waiting()]
+    assert (waiting, len(place.log("bea"))) == ([place.people["ann"].did] * 2, 1)
 
 
 async def read_in_outage(place: Place, count: int) -> None:
