@@ -7,7 +7,7 @@ refused is never sent. A trial only saves refusals: if no node answers it, the c
 
 from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from math import inf
 
 import trio
@@ -29,6 +29,8 @@ class CallTrials:
     def __init__(self, asker: Asker, timeout_s: float) -> None:
         self._asker, self._timeout_s = asker, timeout_s
         self._in_flight = trio.CapacityLimiter(1)
+        self._past_trial = 0
+        """How many of the calls in flight have finished their trials."""
         self._height = Height(0)
         self._decided_at_s = -inf
         self._is_organisation = False
@@ -45,15 +47,31 @@ class CallTrials:
 
         Raises Rejected if the nodes would not admit the call, and Unavailable if the calls before it get no answer.
         """
-        await self._acquire()
+        code = await self._take_turn(call, program)
+        self._past_trial += 1
         try:
-            code: int = Code.OK
-            with trio.move_on_after(self._timeout_s / 2):
-                code = await self._try(call, program)
             yield code
             self._decided_at_s = trio.current_time()
         finally:
+            self._past_trial -= 1
             self._in_flight.release()
+
+    async def _take_turn(self, call: ContractCall, program: Program) -> int:
+        """Acquire a place among the calls in flight, and return the result of the call's trial.
+
+        The place was granted by an earlier reply, perhaps before the key's other connections began to call. If the
+        trial's own reply leaves no room for the call, it waits again.
+        """
+        while True:
+            await self._acquire()
+            with ExitStack() as place:
+                place.callback(self._in_flight.release)
+                code: int = Code.OK
+                with trio.move_on_after(self._timeout_s / 2):
+                    code = await self._try(call, program)
+                if code != Code.OK or self._past_trial < self._in_flight.total_tokens:
+                    place.pop_all()
+                    return code
 
     async def _acquire(self) -> None:
         since_s = trio.current_time()

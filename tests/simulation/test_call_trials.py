@@ -111,9 +111,15 @@ def test_a_shortage_leaves_a_quarter_of_the_limit_and_every_freed_bed_is_booked(
     with_caller(tmp_path, story)
 
 
-def test_connections_that_share_a_key_do_not_reach_its_limit_together(tmp_path):
+@pytest.mark.parametrize("has_called_alone", [False, True])
+def test_connections_that_share_a_key_do_not_reach_its_limit_together(tmp_path, has_called_alone):
+    """A connection that has called alone was last told that it may use the key's whole allowance."""
+
     async def story(*callers):
         states = Counter()
+        for caller in callers if has_called_alone else ():
+            await caller.call("book")
+            await trio.sleep(11)
 
         async def rush(caller):
             states.update(await caller.rush(60))

@@ -2,8 +2,10 @@ import { expect, test } from 'vitest'
 import type { AbiType } from '../src/client/abi'
 import { fromWire, toWire } from '../src/client/contract-values'
 import { InvalidInput } from '../src/client/errors'
+import type { Nodes } from '../src/client/nodes'
 import { packSigned, unpackSigned } from '../src/client/signed-codec'
 import { parseId } from '../src/client/transactions'
+import { Trials } from '../src/client/trials'
 import { Semaphore } from '../src/client/waiting'
 import { hex, unhex } from '../src/core/bytes'
 import { ProofError } from '../src/core/errors'
@@ -96,4 +98,24 @@ test('a task that is given up while it waits neither runs nor takes a place', as
   release()
   await Promise.all([first, third])
   expect(ran).toEqual(['third'])
+})
+
+test('a burst of calls keeps to the share in the latest reply, not to an earlier and larger one', async () => {
+  let [atOnce, sending, most] = [50, 0, 0]
+  const nodes = {
+    signal: (one: AbortSignal) => one,
+    inTurn: () => [{}],
+    at: () => Promise.resolve({ code: 0, atOnce }),
+  }
+  const trials = new Trials(nodes as unknown as Nodes)
+  const call = () =>
+    trials.turn([], new AbortController().signal, 60_000, async () => {
+      most = Math.max(most, ++sending)
+      await new Promise((done) => setImmediate(done))
+      return sending--
+    })
+  await call()
+  atOnce = 8
+  expect(await Promise.all(Array.from({ length: 60 }, call))).toHaveLength(60)
+  expect(most).toBe(8)
 })

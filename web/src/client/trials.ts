@@ -15,6 +15,8 @@ const TURNED_AWAY: readonly number[] = [Code.E_QUOTA, Code.E_SUSPENDED]
 
 export class Trials {
   private readonly inFlight = new Semaphore(1)
+  /** How many of the calls in flight have finished their trials. */
+  private pastTrial = 0
   private readonly capable = new WeakSet<Connection>()
   private height = 0
   private isOrganisation = false
@@ -30,14 +32,28 @@ export class Trials {
    * Wait for a call's turn. Pass `decide` 0 if the call is to be sent, or else the code with which it would be refused.
    * Throws Rejected if the nodes would not admit it.
    */
-  turn<T>(call: Value, signal: AbortSignal, timeoutMs: number, decide: (code: number) => Promise<T>): Promise<T> {
-    return this.inFlight.run(signal, async () => {
-      const late = AbortSignal.timeout(Math.ceil(timeoutMs / 2))
-      const code = await this.attempt(call, this.nodes.signal(signal, late)).catch((error: unknown) => {
-        if (!late.aborted) throw error
-        return 0
+  async turn<T>(call: Value, signal: AbortSignal, timeoutMs: number, decide: (code: number) => Promise<T>): Promise<T> {
+    for (;;) {
+      const decided = await this.inFlight.run(signal, async () => {
+        const code = await this.attemptInTime(call, signal, timeoutMs)
+        // The place was granted by an earlier reply, perhaps before the key's other connections began to call.
+        if (code === 0 && this.pastTrial >= this.inFlight.limit) return undefined
+        this.pastTrial++
+        try {
+          return { result: await decide(code) }
+        } finally {
+          this.pastTrial--
+        }
       })
-      return decide(code)
+      if (decided) return decided.result
+    }
+  }
+
+  private attemptInTime(call: Value, signal: AbortSignal, timeoutMs: number): Promise<number> {
+    const late = AbortSignal.timeout(Math.ceil(timeoutMs / 2))
+    return this.attempt(call, this.nodes.signal(signal, late)).catch((error: unknown) => {
+      if (!late.aborted) throw error
+      return 0
     })
   }
 

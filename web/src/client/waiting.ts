@@ -32,6 +32,10 @@ export class Semaphore {
 
   constructor(private size: number) {}
 
+  get limit(): number {
+    return this.size
+  }
+
   /** Change the limit. Tasks that are already running go on. */
   resize(size: number): void {
     this.size = size
