@@ -187,6 +187,8 @@ class _Settlement:
         if not self.backlog.has_shrunk:  # Otherwise replacements may have to go first, or nonces are too far ahead.
             is_done &= await self.send(fresh)
         if self._unreadable:
+            if self.decisions is not None:  # Otherwise one patient's log would keep all readers from the chain.
+                self.decisions.is_degraded = not is_done
             raise next(iter(self._unreadable.values()))
         return is_done
 
@@ -215,16 +217,15 @@ class _Settlement:
     async def _settle_all(self, unsettled: Sequence[tuple[JournalEntry, Outcome]], *, is_answering: bool) -> bool:
         """Settle accesses and send their replacements while the chain answers. Return whether it still does."""
         for place, (entry, outcome) in enumerate(unsettled, start=1):
+            pid = operation_of(entry.transaction).pid
             try:
-                if operation_of(entry.transaction).pid not in self._unreadable:
+                if pid not in self._unreadable and len(self._unreadable) <= _UNREADABLE_MAX:
                     await self._settle(entry, outcome)
             except Rejected as error:  # One patient or reader must not hold up all the others.
                 shown = sum(one.is_shown for one in self.backlog.entries)
                 _log.warning("journal_not_sent", waiting=shown, code=error.code.name)
             except (Unavailable, ProofError) as error:
-                self._unreadable[operation_of(entry.transaction).pid] = error
-                if len(self._unreadable) > _UNREADABLE_MAX:
-                    raise
+                self._unreadable[pid] = error
             if not is_answering:
                 self._replacements.clear()
             elif self._replacements and (place == len(unsettled) or _fills_a_batch(self._replacements)):

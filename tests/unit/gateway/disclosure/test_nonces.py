@@ -133,6 +133,8 @@ async def test_a_log_that_cannot_be_read_holds_up_no_other_patient(place: Place,
         await send_journal(place, rounds=1)
     waiting = [operation_of(one.transaction).pid for one in place.running.journal.waiting()]
     assert (waiting, len(place.log("bea"))) == ([place.people["ann"].did] * 2, 1)
+    assert (await place.get("Observation/weight")).status_code == 200
+    assert (len(place.log("bea")), len(place.running.journal)) == (2, 2), "the chain decides again"
 
 
 async def read_in_outage(place: Place, count: int) -> None:
