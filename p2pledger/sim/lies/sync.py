@@ -76,15 +76,18 @@ class SyncLies:
 
     def transfer(self, true: wire.TransferPart, receiver: "SimNode") -> tuple[wire.TransferPart, str]:
         """Return a lie in place of a message of state sync."""
-        is_forged = self._chance.random() < 0.4
+        draw = self._chance.random()
+        is_forged = draw < 0.4
         match true:
             case wire.PastReply():
                 return self._rehearsed(true)
             case wire.StateShown() if is_forged and receiver.engine is not None:
                 stale = part_hashes(next(receiver.engine.executor.checkpoints()).tree)
                 return replace(true, parts=stale), "it passes the receiver's old state off as the new one"
-            case wire.GroupsReply() if is_forged:
+            case wire.GroupsReply() if draw < 0.7:
                 pairs = tuple(data[:-32] + bytes(32) if data else data for data in true.pairs)
+                if not is_forged:
+                    return replace(true, pairs=pairs), "other values, with the true hashes"
                 data = b"".join(pairs)
                 items = [data[at : at + PAIR_BYTES] for at in range(0, len(data), PAIR_BYTES)]
                 matching = group_hashes(part_records(items, true.request.part), true.shape)
