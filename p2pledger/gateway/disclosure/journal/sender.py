@@ -22,7 +22,7 @@ from p2pledger.gateway.disclosure.journal.signed_access import NO_NONCE, operati
 from p2pledger.gateway.disclosure.journal.store import Backlog, Journal, JournalEntry
 from p2pledger.gateway.disclosure.nonces import NONCE_SPAN
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.primitives.errors import Code, P2PLedgerError, ProofError, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, ProofError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import decision_of
@@ -35,13 +35,31 @@ _REPLACEMENTS_MAX = NONCE_SPAN // LANES // 2
 """How many of a reader's accesses are signed again before they are sent. The reader's own requests take nonces in
 between, and would move the window past replacements that waited for the next round.
 """
-_UNREADABLE_MAX = 3
-"""How many patients a round passes over because of an error. With more, a service is down, and each costs a wait."""
+_SERVICE_ERRORS = (Unavailable, PeerFault, ProofError, RequestError)
+_ERRORS_MAX = 4
+"""After this many patients' errors, the rest wait for the next round: a service may be down, and each takes time."""
 _RETRY_MS = 600_000
 """How long after it was signed a failed access is signed again. Each failure counts against the reader's quota."""
 _NONCE_RETRY_MS = 20_000
 """The shorter delay for an access whose nonce another gateway has used, which counts against no quota."""
 _log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class SenderMemory:
+    """What a round of the sender keeps for the next one."""
+
+    registered: set[AccountKey] = field(default_factory=set)
+    """The readers with waiting accesses who are known to be registered."""
+    failed: dict[bytes, None] = field(default_factory=dict)
+    """The patients whose accesses could not be settled, with the latest failure last."""
+
+    def keep_only(self, waiting: Sequence[JournalEntry]) -> None:
+        """Forget whoever has no waiting access. A reader's role may change before the next outage."""
+        self.registered.intersection_update(one.transaction.body.sender for one in waiting)
+        if self.failed:
+            for pid in self.failed.keys() - {operation_of(one.transaction).pid for one in waiting}:
+                del self.failed[pid]
 
 
 async def send_always(
@@ -52,21 +70,18 @@ async def send_always(
     reports: LateReports | None = None,
 ) -> None:
     """Send what the journal holds, whenever no other process is doing so, until cancelled."""
-    known = set[AccountKey]()
+    memory = SenderMemory()
     while True:
         try:
             async with decisions.next_round(SEND_AGAIN_S) as is_urgent:
+                timeouts = decisions.timeouts
                 await journal.drain_spool()
                 if await journal.has_any():
                     async with journal.turn(_TURN_S if is_urgent else 0):
-                        is_answered = await send_once(custodian, ledger, journal, known, decisions, reports)
-                        decisions.is_degraded = not is_answered
-                    continue
-                known.clear()
-                if decisions.is_degraded:
-                    with suppress(*FAULTS):  # Another gateway may have sent our accesses while we are still cut off.
-                        await ledger.status()
-                        decisions.is_degraded = False
+                        await send_once(custodian, ledger, journal, memory, decisions, reports)
+                else:  # Another gateway may have sent our accesses while we are still cut off.
+                    memory.keep_only([])
+                    await _update_degraded(ledger, decisions, timeouts, is_answered=None)
         except (P2PLedgerError, RequestError) as error:
             _log.warning("journal_not_sent", waiting=await journal.shown_if_known(), exc_info=error)
 
@@ -75,28 +90,58 @@ async def send_once(
     custodian: CustodianClient,
     ledger: LedgerClient,
     journal: Journal,
-    known: set[AccountKey] | None = None,
+    memory: SenderMemory | None = None,
     decisions: Decisions | None = None,
     reports: LateReports | None = None,
 ) -> bool:
-    """Send all waiting accesses, and return whether the chain answered. Errors of the custodian service propagate.
+    """Send all waiting accesses, and return False if the chain left one undecided. Other errors propagate.
 
-    `known` remembers which of the readers with waiting accesses are registered. `decisions` signs denials again whose
-    nonces have been used, and `reports` does the same for accesses that the log would otherwise lack.
+    `decisions` learns whether the chain answers, and signs denials again whose nonces have been used. `reports` does
+    the same for accesses that the log would otherwise lack.
     """
-    backlog, now_ms = await journal.backlog(), ledger.time.now_ms()
-    settlement, known = _Settlement(custodian, ledger, backlog, decisions, reports), set() if known is None else known
-    known &= {one.transaction.body.sender for one in backlog.entries}  # Their role may change before the next outage.
+    timeouts = 0 if decisions is None else decisions.timeouts
+    backlog, memory = await journal.backlog(), memory or SenderMemory()
+    memory.keep_only(backlog.entries)
+    settlement = _Settlement(custodian, ledger, backlog, memory, decisions, reports)
     try:
-        waiting = await _with_enrolled_patients(custodian, backlog.entries)
+        await _send_sendable(settlement)
+    finally:  # One patient's or reader's error must not keep all readers from the chain.
+        if decisions is not None:
+            await _update_degraded(ledger, decisions, timeouts, is_answered=settlement.is_answered)
+    return settlement.is_answered is not False
+
+
+async def _update_degraded(
+    ledger: LedgerClient, decisions: Decisions, timeouts: int, *, is_answered: bool | None
+) -> None:
+    """Say whether readers should ask the chain, after a round that began at this count of `decisions.timeouts`.
+
+    `is_answered` is None if the round has submitted nothing. If a node replies at all, the next reader then finds out.
+    """
+    if is_answered is None and decisions.is_degraded:
+        with suppress(*FAULTS):
+            await ledger.status()
+            is_answered = True
+    if is_answered is False:
+        decisions.is_degraded = True
+    elif is_answered and decisions.timeouts == timeouts:  # A reader's timeout is newer than what this round knows.
+        decisions.is_degraded = False
+
+
+async def _send_sendable(settlement: "_Settlement") -> None:
+    """Send the accesses for which the chain has both the patient and the reader."""
+    custodian, entries, reports = settlement.custodian, settlement.backlog.entries, settlement.reports
+    now_ms = settlement.ledger.time.now_ms()
+    try:
+        waiting = await _with_enrolled_patients(custodian, entries)
         expired, fresh = _by_expiry(waiting if reports is None else await _with_listed_roles(reports, waiting), now_ms)
-        fresh = await _with_registered_readers(custodian, fresh, known)
-    except Unavailable:  # The custodian service is down, which must hold up only the readers that it is asked about.
-        unchecked = _unchecked_readers(backlog.entries)
-        others = [one for one in backlog.entries if one.transaction.body.sender not in unchecked]
+        fresh = await _with_registered_readers(custodian, fresh, settlement.memory.registered)
+    except (*_SERVICE_ERRORS, Rejected):  # It must hold up only the readers that the service is asked about.
+        unchecked = _unchecked_readers(entries)
+        others = [one for one in entries if one.transaction.body.sender not in unchecked]
         await settlement.send_in_order(*_by_expiry(others, now_ms))
         raise
-    return await settlement.send_in_order(expired, fresh)
+    await settlement.send_in_order(expired, fresh)
 
 
 def _by_expiry(waiting: Sequence[JournalEntry], now_ms: int) -> tuple[list[JournalEntry], list[JournalEntry]]:
@@ -165,35 +210,35 @@ def _fills_a_batch(replacements: Sequence[JournalEntry]) -> bool:
     return len(replacements) >= _BATCH_SIZE or max(senders.values()) >= _REPLACEMENTS_MAX
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Settlement:
     """Sends one round of journalled accesses, and decides what becomes of each."""
 
     custodian: CustodianClient
     ledger: LedgerClient
     backlog: Backlog
+    memory: SenderMemory
     decisions: Decisions | None
     reports: LateReports | None
+    is_answered: bool | None = None
+    """Whether a node has answered for every submitted access, or None before the first submission."""
     _logs: dict[bytes, dict[bytes, bool]] = field(default_factory=dict)
     """For each patient whose log was read since the last submission, whether each access in it was allowed."""
     _replacements: list[JournalEntry] = field(default_factory=list)
     """The accesses that were signed again since the last submission."""
-    _unreadable: dict[bytes, Exception] = field(default_factory=dict)
+    _errors: dict[bytes, Exception] = field(default_factory=dict)
     """The patients whose accesses must wait for the next round, each with the reason."""
 
-    async def send_in_order(self, expired: Sequence[JournalEntry], fresh: Sequence[JournalEntry]) -> bool:
-        """Settle the expired accesses and then send the fresh ones, and return whether the chain answered."""
-        is_done = await self.send(expired)
+    async def send_in_order(self, expired: Sequence[JournalEntry], fresh: Sequence[JournalEntry]) -> None:
+        """Settle the expired accesses and then send the fresh ones. Afterwards, raise the first patient's error."""
+        await self.send(expired)
         if not self.backlog.has_shrunk:  # Otherwise replacements may have to go first, or nonces are too far ahead.
-            is_done &= await self.send(fresh)
-        if self._unreadable:
-            if self.decisions is not None:  # Otherwise one patient's log would keep all readers from the chain.
-                self.decisions.is_degraded = not is_done
-            raise next(iter(self._unreadable.values()))
-        return is_done
+            await self.send(fresh)
+        if self._errors:
+            raise next(iter(self._errors.values()))
 
-    async def send(self, waiting: Sequence[JournalEntry]) -> bool:
-        """Submit accesses in batches, and return whether the chain answered for all of them."""
+    async def send(self, waiting: Sequence[JournalEntry]) -> None:
+        """Submit accesses in batches, and settle those that the chain's answer does not finish."""
         undecided = set[AccountKey]()  # These readers' later accesses would be refused as too far ahead.
         unsettled = list[tuple[JournalEntry, Outcome]]()
         for batch in _batches(waiting):
@@ -204,35 +249,38 @@ class _Settlement:
                     undecided.add(entry.transaction.body.sender)
                 elif not _is_finished(entry, outcome):
                     unsettled.append((entry, outcome))
-        return await self._settle_all(unsettled, is_answering=not undecided)
+        # Patients with an earlier error come last and take turns, so that lasting errors hold up nobody else.
+        turns = {pid: turn for turn, pid in enumerate(self.memory.failed)}
+        await self._settle_all(sorted(unsettled, key=lambda one: turns.get(operation_of(one[0].transaction).pid, -1)))
 
     async def _submit(self, entries: Sequence[JournalEntry]) -> list[tuple[JournalEntry, Outcome]]:
         """Submit one batch, remove the accesses that need nothing more, and return all outcomes."""
         outcomes = await self.ledger.send_all([one.transaction.data for one in entries])
+        self.is_answered = self.is_answered is not False and not any(isinstance(one, Unavailable) for one in outcomes)
         self._logs.clear()
         results = list(zip(entries, outcomes, strict=True))
         await self.backlog.drop([entry for entry, outcome in results if _is_finished(entry, outcome)])
         return results
 
-    async def _settle_all(self, unsettled: Sequence[tuple[JournalEntry, Outcome]], *, is_answering: bool) -> bool:
-        """Settle accesses and send their replacements while the chain answers. Return whether it still does."""
+    async def _settle_all(self, unsettled: Sequence[tuple[JournalEntry, Outcome]]) -> None:
+        """Settle accesses, and send their replacements while the chain answers."""
+        errors_max = len(self._errors) + _ERRORS_MAX
         for place, (entry, outcome) in enumerate(unsettled, start=1):
             pid = operation_of(entry.transaction).pid
             try:
-                if pid not in self._unreadable and len(self._unreadable) <= _UNREADABLE_MAX:
+                if pid not in self._errors and len(self._errors) < errors_max:
+                    self.memory.failed.pop(pid, None)
                     await self._settle(entry, outcome)
             except Rejected as error:  # One patient or reader must not hold up all the others.
                 shown = sum(one.is_shown for one in self.backlog.entries)
                 _log.warning("journal_not_sent", waiting=shown, code=error.code.name)
-            except (Unavailable, ProofError) as error:
-                self._unreadable[pid] = error
-            if not is_answering:
+            except _SERVICE_ERRORS as error:
+                self._errors[pid], self.memory.failed[pid] = error, None
+            if not self.is_answered:
                 self._replacements.clear()
             elif self._replacements and (place == len(unsettled) or _fills_a_batch(self._replacements)):
-                results = await self._submit(self._replacements)
-                is_answering = not any(isinstance(result, Unavailable) for _, result in results)
+                await self._submit(self._replacements)
                 self._replacements.clear()
-        return is_answering
 
     async def _settle(self, entry: JournalEntry, outcome: Outcome) -> None:
         """Remove an access that is logged, replace one that never will be, and leave any other waiting."""

@@ -13,9 +13,11 @@ from p2pledger.client.drafts import Draft
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal import sender
 from p2pledger.gateway.disclosure.journal.store import Journal, JournalEntry
+from p2pledger.gateway.errors import NO_SERVICE
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, ChainId, Millis, Nonce
+from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import request_access
 from tests.unit.gateway.stores import PID, stores_in
 
@@ -150,15 +152,15 @@ async def test_a_denial_on_which_a_refusal_relies_is_sent_as_soon_as_it_can_be(
 
 
 async def test_a_reader_is_checked_again_although_the_journal_has_never_been_empty(tmp_path: Path) -> None:
-    journal, custodian, ledger, known = Journal(stores_in(tmp_path)), Custodian(), Ledger(), set()
+    journal, custodian, ledger, memory = Journal(stores_in(tmp_path)), Custodian(), Ledger(), sender.SenderMemory()
     await journal.keep([access(2), access(7, OTHER, is_sendable=True)])
-    await sender.send_once(custodian, ledger, journal, known)
+    await sender.send_once(custodian, ledger, journal, memory)
     backlog = await journal.backlog()
     await backlog.drop([one for one in backlog.entries if not one.is_sendable])
-    await sender.send_once(custodian, ledger, journal, known)
+    await sender.send_once(custodian, ledger, journal, memory)
     custodian.is_reader_registered = False
     await journal.keep([access(3)])
-    await sender.send_once(custodian, ledger, journal, known)
+    await sender.send_once(custodian, ledger, journal, memory)
     assert sorted(ledger.nonces) == [2, 7, 7, 7]
 
 
@@ -183,3 +185,58 @@ async def test_the_accesses_from_before_a_deferred_sign_in_do_not_wait_for_the_n
     await journal.keep([access(2, is_sendable=True), access(3), access(4, is_sendable=True)])
     await sender.send_once(custodian, ledger, journal)
     assert ledger.nonces == [2]
+
+
+class NonceLedger(Ledger):
+    """Refuses every nonce, which a node does with or without a quorum."""
+
+    async def send_all(self, transactions: Sequence[bytes]) -> list[Rejected]:
+        return [Rejected(Code.E_NONCE, "already used") for _ in transactions]
+
+
+@pytest.mark.parametrize("times_out", [False, True])
+@pytest.mark.parametrize("is_empty", [False, True])
+async def test_a_round_does_not_end_an_outage_that_a_reader_has_met_since_it_began(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_empty: bool, times_out: bool
+) -> None:
+    """The next reader would wait out the chain's timeout again."""
+    journal, ledger = SteppedJournal(tmp_path), NonceLedger()
+    decisions = Decisions(None, journal, None)
+
+    async def meanwhile(*_):
+        if times_out:
+            decisions._note_timeout()
+        return SimpleNamespace(lines=(), newer=())
+
+    monkeypatch.setattr(sender, "SEND_AGAIN_S", 0)
+    monkeypatch.setattr(sender, "log_with_gaps", meanwhile)
+    ledger.status = meanwhile
+    await journal.keep([] if is_empty else [access(2, is_sendable=True)])
+    decisions.is_degraded = True
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(sender.send_always, Custodian(), ledger, journal, decisions)
+        await journal.run_round()
+        nursery.cancel_scope.cancel()
+    assert decisions.is_degraded is times_out
+
+
+@pytest.mark.parametrize("is_node_up", [False, True])
+@pytest.mark.parametrize("error", [Unavailable("down"), Rejected(Code.E_BUSY, "busy"), RequestError(NO_SERVICE)])
+async def test_readers_ask_the_chain_again_although_the_custodian_service_holds_up_the_whole_journal(
+    tmp_path: Path, error: Exception, is_node_up: bool
+) -> None:
+    async def fail(_):
+        raise error
+
+    async def no_status():
+        raise Unavailable("no node replies")
+
+    journal, custodian, ledger = Journal(stores_in(tmp_path)), Custodian(), Ledger()
+    decisions, custodian.waiting_patients = Decisions(None, journal, None), fail
+    if not is_node_up:
+        ledger.status = no_status
+    await journal.keep([access(2)])
+    decisions.is_degraded = True
+    with pytest.raises(type(error)) as raised:
+        await sender.send_once(custodian, ledger, journal, decisions=decisions)
+    assert (raised.value, ledger.nonces, decisions.is_degraded) == (error, [], not is_node_up)

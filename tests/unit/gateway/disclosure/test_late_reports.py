@@ -11,7 +11,7 @@ from p2pledger.client.export import verify_export
 from p2pledger.custodian.staff import registration as staff
 from p2pledger.gateway.disclosure.access_log import proven_log
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
-from p2pledger.gateway.disclosure.journal.sender import send_once
+from p2pledger.gateway.disclosure.journal.sender import SenderMemory, send_once
 from p2pledger.gateway.disclosure.journal.store import JournalEntry
 from p2pledger.health import state_keys
 from p2pledger.health.i18n import ENGLISH
@@ -28,13 +28,14 @@ pytestmark = pytest.mark.slow
 SEARCH = "Observation?patient=ann"
 
 
-async def send_journal(place: Place, rounds: int = 3) -> None:
+async def send_journal(place: Place, rounds: int = 3, memory: SenderMemory | None = None) -> None:
     assert place.setup is not None
     running = place.running
     issuer = place.setup.config.tokens.issuer
     reports = LateReports(running.directory, place.setup.staff_keys(), running.decisions, issuer)
     for _ in range(rounds):
-        await send_once(running.directory.custodian, running.ledger, running.journal, set(), running.decisions, reports)
+        custodian = running.directory.custodian
+        await send_once(custodian, running.ledger, running.journal, memory, running.decisions, reports)
 
 
 def waiting(place: Place) -> list[JournalEntry]:

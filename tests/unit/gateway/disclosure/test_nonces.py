@@ -13,8 +13,9 @@ from p2pledger.custodian.patients.enrolment_sender import EnrolmentSender
 from p2pledger.gateway.disclosure import submissions
 from p2pledger.gateway.disclosure.access_log import log_with_gaps
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
-from p2pledger.gateway.disclosure.journal.sender import send_once
+from p2pledger.gateway.disclosure.journal.sender import SenderMemory, send_once
 from p2pledger.gateway.disclosure.journal.signed_access import operation_of
+from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.folder import STAFF
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.health.access import contracts as access_contracts
@@ -135,6 +136,58 @@ async def test_a_log_that_cannot_be_read_holds_up_no_other_patient(place: Place,
     assert (waiting, len(place.log("bea"))) == ([place.people["ann"].did] * 2, 1)
     assert (await place.get("Observation/weight")).status_code == 200
     assert (len(place.log("bea")), len(place.running.journal)) == (2, 2), "the chain decides again"
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_any_number_of_unreadable_logs_take_turns_behind_the_others(place: Place, monkeypatch) -> None:
+    await read_in_outage(place, 0)
+    names = [f"p{number}" for number in range(10)]
+    for name in names:
+        place.patient(name, observation(f"pulse-{name}"))
+        place.consent(name)
+    place.running.ledger.lane.pin(3)
+    for name in names:
+        assert (await place.get(f"Observation/pulse-{name}")).status_code == 200
+    place.node.is_stuck, remaining_lines, memory = False, CustodianClient.remaining_lines, SenderMemory()
+    unreadable, tried = [place.people[name].did for name in names[:9]], []
+
+    async def fail_for_some(custodian, pid, *more):
+        if pid in unreadable:
+            tried.append(pid)
+            raise Unavailable("her oldest lines are in an archive that cannot be reached")
+        return await remaining_lines(custodian, pid, *more)
+
+    async def waiting_after(rounds: int) -> list[bytes]:
+        for _ in range(rounds):
+            tried.clear()
+            with pytest.raises(Unavailable, match="archive"):
+                await send_journal(place, rounds=1, memory=memory)
+            assert len(tried) == 4
+        return [operation_of(one.transaction).pid for one in place.running.journal.waiting()]
+
+    monkeypatch.setattr(CustodianClient, "remaining_lines", fail_for_some)
+    assert await waiting_after(3) == unreadable
+    del unreadable[2]
+    assert await waiting_after(3) == unreadable
+    unreadable.clear()
+    await send_journal(place, rounds=1, memory=memory)
+    assert ({len(place.log(name)) for name in names}, len(place.running.journal)) == ({1}, 0)
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_a_round_between_a_timeout_and_its_journal_entry_does_not_end_the_outage(
+    place: Place, monkeypatch
+) -> None:
+    await read_in_outage(place, 0)
+    place.running.decisions.is_degraded, keep = False, Journal.keep
+
+    async def keep_after_a_round(journal, entries) -> None:
+        await send_journal(place, rounds=1)
+        await keep(journal, entries)
+
+    monkeypatch.setattr(Journal, "keep", keep_after_a_round)
+    assert (await place.get("Observation/pulse")).status_code == 200
+    assert (place.running.decisions.is_degraded, len(place.running.journal)) == (True, 1)
 
 
 async def read_in_outage(place: Place, count: int) -> None:
