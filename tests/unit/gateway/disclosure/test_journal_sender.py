@@ -164,19 +164,27 @@ async def test_a_reader_is_checked_again_although_the_journal_has_never_been_emp
     assert sorted(ledger.nonces) == [2, 7, 7, 7]
 
 
-@pytest.mark.parametrize("question", ["waiting_patients", "reader"])
+@pytest.mark.parametrize(
+    ("question", "error"),
+    [
+        ("waiting_patients", Unavailable("down")),
+        ("waiting_patients", Rejected(Code.E_BUSY, "busy")),
+        ("reader", Unavailable("down")),
+        ("reader", RequestError(NO_SERVICE)),
+    ],
+)
 async def test_a_custodian_service_that_is_down_holds_up_only_the_readers_that_it_is_asked_about(
-    tmp_path: Path, question: str
+    tmp_path: Path, question: str, error: Exception
 ) -> None:
     async def fail(_):
-        raise Unavailable("down")
+        raise error
 
     journal, custodian, ledger = Journal(stores_in(tmp_path)), Custodian(), Ledger()
     setattr(custodian, question, fail)
     await journal.keep([access(2), access(3, is_sendable=True), access(7, OTHER, is_sendable=True)])
-    with pytest.raises(Unavailable, match="down"):
+    with pytest.raises(type(error)) as raised:
         await sender.send_once(custodian, ledger, journal)
-    assert ledger.nonces == [7]
+    assert (raised.value, ledger.nonces) == (error, [7])
 
 
 async def test_the_accesses_from_before_a_deferred_sign_in_do_not_wait_for_the_new_role(tmp_path: Path) -> None:

@@ -167,7 +167,7 @@ async def test_any_number_of_unreadable_logs_take_turns_behind_the_others(place:
 
     monkeypatch.setattr(CustodianClient, "remaining_lines", fail_for_some)
     assert await waiting_after(3) == unreadable
-    del unreadable[2]
+    del unreadable[-1]
     assert await waiting_after(3) == unreadable
     unreadable.clear()
     await send_journal(place, rounds=1, memory=memory)
