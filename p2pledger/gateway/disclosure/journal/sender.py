@@ -3,7 +3,7 @@
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from itertools import groupby
 
@@ -133,12 +133,15 @@ async def _send_sendable(settlement: "_Settlement") -> None:
     custodian, entries, reports = settlement.custodian, settlement.backlog.entries, settlement.reports
     now_ms = settlement.ledger.time.now_ms()
     try:
-        waiting = await _with_enrolled_patients(custodian, entries)
-        expired, fresh = _by_expiry(waiting if reports is None else await _with_listed_roles(reports, waiting), now_ms)
-        fresh = await _with_registered_readers(custodian, fresh, settlement.memory.registered)
+        with settlement.asking_custodian():
+            waiting = await _with_enrolled_patients(custodian, entries)
+            waiting = waiting if reports is None else await _with_listed_roles(reports, waiting)
+            expired, fresh = _by_expiry(waiting, now_ms)
+            fresh = await _with_registered_readers(custodian, fresh, settlement.memory.registered)
     except (*_SERVICE_ERRORS, Rejected):  # It must hold up only the readers that the service is asked about.
-        unchecked = _unchecked_readers(entries)
-        others = [one for one in entries if one.transaction.body.sender not in unchecked]
+        unchecked, decisions = _unchecked_readers(entries), settlement.decisions
+        probes = () if decisions is None else decisions.timed_out  # They show whether the chain is back.
+        others = [x for x in entries if x.transaction.body.sender not in unchecked or x.transaction.data in probes]
         await settlement.send_in_order(*_by_expiry(others, now_ms))
         raise
     await settlement.send_in_order(expired, fresh)
@@ -228,6 +231,10 @@ class _Settlement:
     """The accesses that were signed again since the last submission."""
     _errors: dict[bytes, Exception] = field(default_factory=dict)
     """The patients whose accesses must wait for the next round, each with the reason."""
+
+    def asking_custodian(self) -> AbstractContextManager[None]:
+        """Limit the wait for the custodian service while readers are kept from the chain."""
+        return nullcontext() if self.decisions is None else self.decisions.briefly_in_outage()
 
     async def send_in_order(self, expired: Sequence[JournalEntry], fresh: Sequence[JournalEntry]) -> None:
         """Settle the expired accesses and then send the fresh ones. Afterwards, raise the first patient's error."""
@@ -345,7 +352,8 @@ class _Settlement:
     async def _logged(self, pid: bytes) -> dict[bytes, bool]:
         if pid not in self._logs:
             # An access whose line is lost is reported again, which is better than holding up the journal for good.
-            log = await log_with_gaps(self.custodian, self.ledger, pid)
+            with self.asking_custodian():
+                log = await log_with_gaps(self.custodian, self.ledger, pid)
             self._logs[pid] = {one.access_id: one.decision == Code.OK for one in (*log.lines, *log.newer)}
         return self._logs[pid]
 

@@ -248,3 +248,37 @@ async def test_readers_ask_the_chain_again_although_the_custodian_service_holds_
     with pytest.raises(type(error)) as raised:
         await sender.send_once(custodian, ledger, journal, decisions=decisions)
     assert (raised.value, ledger.nonces, decisions.is_degraded) == (error, [], not is_node_up)
+
+
+@pytest.mark.parametrize("question", ["waiting_patients", "log"])
+@pytest.mark.parametrize(("outage_s", "ended_s"), [(0, 2), (30, 32), (None, 60)])
+async def test_a_round_waits_long_for_the_custodian_service_only_while_readers_can_ask_the_chain(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, autojump_clock, question: str, outage_s, ended_s
+) -> None:
+    async def hang(*_):
+        await trio.sleep(60)
+        raise Unavailable("timed out")
+
+    async def time_out():
+        await trio.sleep(outage_s)
+        decisions._note_timeout()
+
+    async def backlog():
+        return SimpleNamespace(entries=[access(2, is_sendable=question == "log")], has_shrunk=False, drop=drop)
+
+    async def drop(entries):
+        assert not entries
+
+    journal, custodian = SimpleNamespace(backlog=backlog), Custodian()
+    decisions = Decisions(None, journal, None)
+    decisions.is_degraded = outage_s == 0
+    if question == "log":
+        monkeypatch.setattr(sender, "log_with_gaps", hang)
+    else:
+        custodian.waiting_patients = hang
+    async with trio.open_nursery() as nursery:
+        if outage_s:
+            nursery.start_soon(time_out)
+        with pytest.raises(Unavailable):
+            await sender.send_once(custodian, NonceLedger(), journal, decisions=decisions)
+    assert (trio.current_time(), decisions.is_degraded) == (ended_s, bool(outage_s))

@@ -1,6 +1,7 @@
 """A reader's nonces, after much reading at another gateway of the hospital (F-72), in an outage or for a long list."""
 
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 import trio
@@ -188,6 +189,30 @@ async def test_a_round_between_a_timeout_and_its_journal_entry_does_not_end_the_
     monkeypatch.setattr(Journal, "keep", keep_after_a_round)
     assert (await place.get("Observation/pulse")).status_code == 200
     assert (place.running.decisions.is_degraded, len(place.running.journal)) == (True, 1)
+
+
+@pytest.mark.usefixtures("without_leases")
+async def test_a_request_that_timed_out_shows_whether_the_chain_is_back_without_the_vault_service(
+    place: Place, monkeypatch
+) -> None:
+    """The reader's other accesses wait, because the service cannot say whether her patient is enrolled."""
+    await read_in_outage(place, 1)
+    running = place.running
+    backlog = await running.journal.backlog()
+    await running.journal.keep([replace(one, is_sendable=False) for one in backlog.entries])
+    running.decisions.is_degraded = False
+    assert (await place.get("Observation/pulse")).status_code == 200
+
+    async def fail(*_) -> None:
+        raise Unavailable("the vault service is down")
+
+    monkeypatch.setattr(CustodianClient, "waiting_patients", fail)
+    for is_stuck in True, False:
+        place.node.is_stuck = is_stuck
+        with pytest.raises(Unavailable, match="vault service"):
+            await send_journal(place, rounds=1)
+        assert running.decisions.is_degraded is is_stuck
+    assert (len(place.log("ann")), [one.is_sendable for one in running.journal.waiting()]) == (2, [False])
 
 
 async def read_in_outage(place: Place, count: int) -> None:
