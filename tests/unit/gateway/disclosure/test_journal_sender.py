@@ -15,8 +15,8 @@ from p2pledger.gateway.disclosure.journal import sender
 from p2pledger.gateway.disclosure.journal.store import Journal, JournalEntry
 from p2pledger.gateway.errors import NO_SERVICE
 from p2pledger.gateway.people.staff_keys import StaffKeys
-from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from p2pledger.primitives.ids import AccountKey, ChainId, Millis, Nonce
+from p2pledger.primitives.errors import Code, PeerFault, ProofError, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, ChainId, Millis, NodeId, Nonce
 from p2pledger.service.http.errors import RequestError
 from p2pledger.wallet.consents import request_access
 from tests.unit.gateway.stores import PID, stores_in
@@ -75,10 +75,10 @@ class Ledger:
         pass
 
 
-def access(nonce: int, reader=READER, is_sendable: bool = False) -> JournalEntry:
+def access(nonce: int, reader=READER, is_sendable: bool = False, pid: bytes = PID, expires_ms: int = 1) -> JournalEntry:
     """Return an access that was shown, by default while the reader's registration was deferred."""
-    request = request_access(reader, CHAIN, pid=PID, compartments=[bytes(16)], purpose="TREAT", not_after_ms=1)
-    draft = Draft.new(CHAIN, reader.account, Nonce(nonce), Millis(1), [request])
+    request = request_access(reader, CHAIN, pid=pid, compartments=[bytes(16)], purpose="TREAT", not_after_ms=1)
+    draft = Draft.new(CHAIN, reader.account, Nonce(nonce), Millis(expires_ms), [request])
     return JournalEntry(parse(draft.signed(reader.signing).transaction().data), is_shown=True, is_sendable=is_sendable)
 
 
@@ -282,3 +282,64 @@ async def test_a_round_waits_long_for_the_custodian_service_only_while_readers_c
         with pytest.raises(Unavailable):
             await sender.send_once(custodian, NonceLedger(), journal, decisions=decisions)
     assert (trio.current_time(), decisions.is_degraded) == (ended_s, bool(outage_s))
+
+
+def break_logs(monkeypatch: pytest.MonkeyPatch, error: Exception) -> list[bytes]:
+    """Make every request for a log fail, and return the list that collects the patients who are asked about."""
+    asked = list[bytes]()
+
+    async def fail(_custodian, _ledger, pid):
+        asked.append(pid)
+        raise error
+
+    monkeypatch.setattr(sender, "log_with_gaps", fail)
+    return asked
+
+
+@pytest.mark.parametrize(
+    "error",
+    [Unavailable("down"), PeerFault(NodeId(bytes(32)), "malformed"), ProofError("forged"), RequestError(NO_SERVICE)],
+)
+async def test_an_error_about_one_patient_does_not_hold_up_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
+    journal, asked = Journal(stores_in(tmp_path)), break_logs(monkeypatch, error)
+    await journal.keep([access(2), access(3, pid=bytes([3]) * 16)])
+    with pytest.raises(type(error)) as raised:
+        await sender.send_once(Custodian(), NonceLedger(), journal)
+    assert (raised.value, asked, len(journal)) == (error, [PID, bytes([3]) * 16], 2)
+
+
+async def test_errors_about_expired_accesses_do_not_use_up_the_attempts_for_fresh_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    journal, ledger, asked = Journal(stores_in(tmp_path)), NonceLedger(), break_logs(monkeypatch, Unavailable("down"))
+    ledger.time.now_ms = lambda: 2
+    expired = [access(nonce, pid=bytes([nonce]) * 16) for nonce in range(10, 15)]
+    fresh = [access(nonce, pid=bytes([nonce]) * 16, expires_ms=3) for nonce in range(20, 25)]
+    await journal.keep([*expired, *fresh])
+    with pytest.raises(Unavailable):
+        await sender.send_once(Custodian(), ledger, journal)
+    assert [pid[0] for pid in asked] == [10, 11, 12, 13, 20, 21, 22, 23]
+
+
+async def test_a_refusal_after_an_undecided_access_does_not_end_the_outage(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node refuses a used nonce without a quorum too."""
+    outcomes = [Unavailable("no quorum"), Rejected(Code.E_NONCE, "already used")]
+
+    async def send_all(_):
+        return [outcomes.pop(0)]
+
+    async def empty_log(*_):
+        return SimpleNamespace(lines=(), newer=())
+
+    monkeypatch.setattr(sender, "_BATCH_SIZE", 1)
+    monkeypatch.setattr(sender, "log_with_gaps", empty_log)
+    journal, ledger = Journal(stores_in(tmp_path)), Ledger()
+    decisions, ledger.send_all = Decisions(None, journal, None), send_all
+    decisions.is_degraded = True
+    await journal.keep([access(2), access(7, OTHER)])
+    is_answered = await sender.send_once(Custodian(), ledger, journal, decisions=decisions)
+    assert (outcomes, is_answered, decisions.is_degraded) == ([], False, True)
