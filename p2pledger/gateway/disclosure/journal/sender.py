@@ -140,7 +140,7 @@ async def _send_sendable(settlement: "_Settlement") -> None:
             fresh = await _with_registered_readers(custodian, fresh, settlement.memory.registered)
     except (*_SERVICE_ERRORS, Rejected):  # It must hold up only the readers that the service is asked about.
         unchecked, decisions = _unchecked_readers(entries), settlement.decisions
-        probes = () if decisions is None else decisions.timed_out  # They show whether the chain is back.
+        probes = () if decisions is None else decisions.probes  # They show whether the chain is back.
         others = [x for x in entries if x.transaction.body.sender not in unchecked or x.transaction.data in probes]
         await settlement.send_in_order(*_by_expiry(others, now_ms))
         raise

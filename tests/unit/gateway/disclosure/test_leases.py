@@ -1,5 +1,6 @@
 """Leases in a gateway with its default settings: one decision for many answers, and what ends that (docs/leases.md)."""
 
+import dataclasses
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -9,12 +10,15 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.disclosure.leases import chains
 from p2pledger.gateway.disclosure.leases.closer import GRACE_MS
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.health.access.leases import is_close, is_opening
 from p2pledger.health.identity.credentials import CredentialIssue, CredentialRevoke
 from p2pledger.health.identity.directory import IdentitySuspend
+from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.audit.leases import CheckedLease, check_leases
 from p2pledger.records.wire.connection import open_vault
 from p2pledger.records.wire.privacy_wire import ExplainedReply, ExplainLines, ExplainShown, LineRef
@@ -281,6 +285,32 @@ async def test_answers_after_a_revocation_that_the_node_missed_reach_the_privacy
     assert ids(await place.get(SEARCH)) == ["pulse"]
     await closed(place)
     assert place.running.journal.contradicted == 1 and is_close(place.log("ann")[-1])
+
+
+async def test_the_access_after_a_timed_out_lease_shows_whether_the_chain_is_back_without_the_vault_service(
+    place: Place, monkeypatch
+) -> None:
+    """The lease is not in the journal, and the reader's earlier access waits for an answer about an enrolment."""
+    place.consent("ann")
+    await place.get("Observation?patient=nobody")  # The reader signs in while there is a quorum.
+    running = place.running
+    place.node.is_stuck = running.decisions.is_degraded = True
+    await place.get(SEARCH)
+    await running.journal.keep([dataclasses.replace(one, is_sendable=False) for one in running.journal.waiting()])
+    running.decisions.is_degraded = False
+    monkeypatch.setattr(type(running.directory.copy), "is_node_stalled", False)  # Otherwise no lease is requested.
+    assert (await place.get(SEARCH)).status_code == 200
+
+    async def fail(*_) -> None:
+        raise Unavailable("the vault service is down")
+
+    monkeypatch.setattr(CustodianClient, "waiting_patients", fail)
+    for is_stuck in True, False:
+        place.node.is_stuck = is_stuck
+        with pytest.raises(Unavailable, match="vault service"):
+            await send_once(running.directory.custodian, running.ledger, running.journal, decisions=running.decisions)
+        assert running.decisions.is_degraded is is_stuck
+    assert [one.is_sendable for one in running.journal.waiting()] == [False]
 
 
 async def test_a_node_without_a_quorum_ends_its_gateways_leases(place: Place, frozen_time: FrozenTime) -> None:
