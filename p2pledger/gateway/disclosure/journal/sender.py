@@ -122,10 +122,12 @@ async def _update_degraded(
         with suppress(*FAULTS):
             await ledger.status()
             is_answered = True
+    was_degraded = decisions.is_degraded
     if is_answered is False:
         decisions.is_degraded = True
     elif is_answered and decisions.timeouts == timeouts:  # A reader's timeout is newer than what this round knows.
         decisions.is_degraded = False
+    decisions.has_just_recovered = was_degraded and not decisions.is_degraded
 
 
 async def _send_sendable(settlement: "_Settlement") -> None:

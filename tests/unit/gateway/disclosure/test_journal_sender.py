@@ -284,6 +284,26 @@ async def test_a_round_waits_long_for_the_custodian_service_only_while_readers_c
     assert (trio.current_time(), decisions.is_degraded) == (ended_s, bool(outage_s))
 
 
+async def test_only_the_first_round_after_an_outage_gives_up_on_the_custodian_service_early(autojump_clock) -> None:
+    """It sends what was journalled during the outage's last round. Later ones must wait for a service that is slow."""
+
+    async def hang(_):
+        await trio.sleep(60)
+        raise Unavailable("timed out")
+
+    async def backlog():
+        return SimpleNamespace(entries=[access(2)], has_shrunk=False)
+
+    journal, custodian, ended_s = SimpleNamespace(backlog=backlog), Custodian(), []
+    decisions, custodian.waiting_patients = Decisions(None, journal, None), hang
+    decisions.is_degraded = True
+    for _ in range(3):
+        with pytest.raises(Unavailable):
+            await sender.send_once(custodian, Ledger(), journal, decisions=decisions)
+        ended_s.append(trio.current_time())
+    assert ended_s == [2, 4, 64]
+
+
 def break_logs(monkeypatch: pytest.MonkeyPatch, error: Exception) -> list[bytes]:
     """Make every request for a log fail, and return the list that collects the patients who are asked about."""
     asked = list[bytes]()
