@@ -227,6 +227,14 @@ def test_a_condition_on_everything_binds_the_default_and_other_permissions():
     assert world.lines()[-1].consent_id == limit.consent_id
 
 
+def test_a_named_reader_does_not_escape_a_consents_condition_by_the_default():
+    world = upgraded(Governed())
+    world.template("never", NEVER)
+    assert world.code(DOCTOR, actor_opening=HIM) == Code.OK
+    assert world.grant_if("conditional", "never", actor_commits=(actor_commit(HIM),)) == Code.OK
+    assert world.code(DOCTOR, actor_opening=HIM) == Code.E_POLICY
+
+
 def test_an_older_gateway_is_sent_to_the_node_when_the_default_is_turned_off():
     """A gateway of release 0.3.0 would otherwise show the chart by the default policy while there is no quorum."""
     ward = Ward()

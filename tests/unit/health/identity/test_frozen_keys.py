@@ -100,6 +100,14 @@ def test_a_frozen_key_does_not_restore_the_default_for_an_unclaimed_duplicate():
     assert world.code(pid=TWIN) != OK
 
 
+def test_a_frozen_key_grants_nothing_for_a_claimed_duplicate():
+    world = upgraded(Robbed().merged().claimed().claimed(TWIN))
+    assert world.submit(ANN_KEY, PermissionGrant(world.terms("hers", TWIN, capacity="proxy"))) == OK
+    assert (
+        world.freeze().submit(ANN_KEY, PermissionGrant(world.terms("thief's", TWIN, capacity="proxy"))) == Code.E_FROZEN
+    )
+
+
 def test_a_frozen_key_does_not_revive_an_emergency_list_by_limiting_a_proxy(world):
     """A limited proxy's list counts only while nobody else has one."""
     doctor = opening("person", id16("doctor"))
