@@ -17,6 +17,7 @@ from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent import denials, proxies
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, ConsentRevoke
+from p2pledger.health.consent.evaluator import Scope
 from p2pledger.health.consent.proxies import ProxyRevoke
 from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.health.consent.restrictions import NamedReader, PermissionGrant, Restrict
@@ -145,6 +146,7 @@ class _Dependencies:
             case ConsentGrant():  # Among these, the later one can prevail.
                 self._choice_for(operation.pid)
                 self._all_consents(operation.pid)
+                self._records_in((operation, *operation.exceptions))
             case ConsentGrantIf() | PermissionGrant() | PaperConsent():
                 self.add(operation.terms)
             case ProxyRevoke() | ProxyLimit():
@@ -184,6 +186,11 @@ class _Dependencies:
     def _all_consents(self, pid: bytes) -> None:
         self.subjects.update(_CONSENTS + one for one in self._identities(pid))
 
+    def _records_in(self, scopes: Iterable[Scope]) -> None:
+        """Depend on new record versions if a scope names records, because each is stored as its first version."""
+        if any(scope.records for scope in scopes):
+            self.subjects.add(_RECORD_VERSIONS)
+
     def _emergency(self, request: AccessRequest) -> None:
         sender, state = self.body.sender, self.state
         reader = directory.identity_by_key(sender, state)
@@ -213,7 +220,6 @@ class _Dependencies:
         self._choice_for(restriction.pid)
         for reader in restriction.readers:
             self._reader(reader)
-        if any(part.records for part in restriction.parts):  # It is stored with each record's first version.
-            self.subjects.add(_RECORD_VERSIONS)
+        self._records_in(restriction.parts)
         if restriction.condition is not None:  # A pending revocation may make room for the condition.
             self.subjects.update(conditions_of(restriction.pid, self.state))

@@ -163,6 +163,11 @@ WAITING = {
     "restriction of a record": (replace(RESTRICTION, parts=(ChartPart(), RECORD)), HERS | {"record version"}),
     "block": (BLOCK, HERS | {"nurse"}),
     "objection": (objection(), HERS | CONSENTS),
+    "objection to a record": (objection(records=RECORD.records), HERS | CONSENTS | {"record version"}),
+    "exception for a record": (
+        terms(exceptions=(PolicyException(records=RECORD.records),)),
+        HERS | CONSENTS | {"record version"},
+    ),
     "ban": (PermissionGrant(terms(btg="never")), HERS | CONSENTS),
     "end of a permission": (revocation("permission"), HERS | {"end of the permission"}),
     "end of an objection": (revocation("objection"), HERS | CONSENTS | {"end of the objection"}),
