@@ -128,6 +128,8 @@ class _Dependencies:
             self.subjects.add(key)
             if (person := directory.identity_by_key(key, self.state)) is not None:
                 self.subjects |= {person.did, person.organisation}
+            elif (organisation := directory.organisation_by_key(key, self.state)) is not None:
+                self.subjects.add(organisation.id)
 
     def add(self, operation: Record) -> None:
         """Add the dependencies of one of the transaction's operations."""

@@ -27,7 +27,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.wallet.enrolment import enrol_patients
 from tests.support.health.enrolled import ANN, ANN_KEY, CLERK, CUSTODIAN, TWIN, Enrolled
 from tests.support.health.policy_world import ALWAYS, Governed
-from tests.support.health.world import BERG, DOCTOR, FOREVER_MS, NURSE, PATIENT, PID, account, batch, registration
+from tests.support.health.world import BERG, DOCTOR, FOREVER_MS, NURSE, PATIENT, PID, TAL, account, batch, registration
 from tests.support.ledger.ledger import hash32, id16, key
 from tests.unit.health.consent.test_restrictions import upgraded
 from tests.unit.health.records.test_versions import revised
@@ -185,6 +185,7 @@ def test_a_no_waits_only_for_what_it_depends_on(world, kind):
 def test_a_no_waits_for_everybody_who_signs_it(world):
     assert waits_for(world, [SON], replace(RESTRICTION, capacity="proxy")) == HERS | {"son"}
     assert waits_for(world, [BERG, CLERK], on_paper(objection())) == HERS | CONSENTS | {"clerk", "Berg's key"}
+    assert waits_for(world, [BERG, TAL], DISMISSAL) == CONSENTS | {"Ann", "Berg", "Berg's key", "Tal"}
 
 
 def test_the_end_of_a_duplicates_form_waits_for_the_duplicate():
