@@ -101,11 +101,12 @@ def test_a_frozen_key_does_not_restore_the_default_for_an_unclaimed_duplicate():
 
 
 def test_a_frozen_key_grants_nothing_for_a_claimed_duplicate():
+    """The freeze is reported before any other reason, such as a used id, and a receipt's code must never change."""
     world = upgraded(Robbed().merged().claimed().claimed(TWIN))
-    assert world.submit(ANN_KEY, PermissionGrant(world.terms("hers", TWIN, capacity="proxy"))) == OK
-    assert (
-        world.freeze().submit(ANN_KEY, PermissionGrant(world.terms("thief's", TWIN, capacity="proxy"))) == Code.E_FROZEN
-    )
+    used, new = (PermissionGrant(world.terms(name, TWIN, capacity="proxy")) for name in ("hers", "thief's"))
+    assert [world.submit(ANN_KEY, used) for _ in range(2)] == [OK, Code.E_DUP]
+    world.freeze()
+    assert world.submit(ANN_KEY, new) == world.submit(ANN_KEY, used) == Code.E_FROZEN
 
 
 def test_a_frozen_key_does_not_revive_an_emergency_list_by_limiting_a_proxy(world):
