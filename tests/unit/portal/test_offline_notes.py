@@ -4,6 +4,7 @@ import sqlite3
 import time
 from contextlib import closing
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -95,11 +96,11 @@ async def test_an_opening_is_signed_again_if_another_server_has_taken_its_number
         assert [one.number for one in other.openings()] == [1, 2]
 
 
-async def test_a_note_opens_in_the_machines_own_sequence_while_the_file_is_locked(tmp_path, monkeypatch):
-    monkeypatch.setattr(spool, "WAIT_S", 0.01)
+async def test_a_note_opens_in_the_machines_own_sequence_while_the_file_is_locked(tmp_path):
     async with consoles_in(tmp_path, rules=4) as consoles:
         (browser, device, pid), store = await doctor_and_patient(consoles), consoles.routes.requests.notes.store
-        with closing(sqlite3.connect(consoles.place.home.layout.office_tables)) as other:
+        file = consoles.place.home.layout.office_tables
+        with closing(sqlite3.connect(file)) as other, patch.object(spool, "WAIT_S", 0.01):
             other.execute("BEGIN IMMEDIATE")
             assert await open_note(consoles, consoles.routes, browser, device, pid) == NOTE
         assert await store.anchor(consoles.routes.sessions.employer.ledger()) == 1

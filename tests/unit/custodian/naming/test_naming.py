@@ -204,13 +204,13 @@ def test_a_recorded_mark_keeps_an_account_in_doubt_until_an_operator_decides(cit
 
 
 @pytest.mark.parametrize("after", ["a,,Ann Roth", "a,7,Ann Ott"])
-def test_news_about_the_same_holder_does_not_wait_for_a_locked_database(city, monkeypatch, after):
+def test_news_about_the_same_holder_does_not_wait_for_a_locked_database(city, after):
     city.lists("a,,Ann Ott")
     first = city.signs_in("a")
     city.lists(after)
     accounts = city.accounts
-    monkeypatch.setattr(spool, "WAIT_S", 0.01)
     with (
+        patch.object(spool, "WAIT_S", 0.01),
         closing(sqlite3.connect(city.tables.location.file)) as locker,
         patch.object(city.tables, "transaction", wraps=city.tables.transaction) as writes,
     ):
