@@ -54,7 +54,7 @@ async def test_our_own_node_and_then_a_quorum_may_stop(tmp_path: Path) -> None:
         await all_.all_read()
         await all_.all_journal()
         hospital.gateways[0].kill()
-        await all_.all_hear(503)  # the other one was never told who consents, and now nobody can tell it
+        await all_.all_read()  # Nobody has asked the other gateway yet, but it has a copy of the state too.
         await cluster.start()
         await cluster.wait_ready()
         await hospital.gateways[0].start()

@@ -37,7 +37,7 @@ Records = list[dict[str, Any]]
 
 
 def trentons() -> tuple[str, dict[str, Records]]:
-    """His id, and his clinical records by the hospital at whose encounter each was made."""
+    """His id, and each hospital's records: his Patient, and what was recorded at its encounters."""
     server = R4Server()
     patient = server.load(sample("Trenton_Turner"))
     assert patient is not None
@@ -47,7 +47,8 @@ def trentons() -> tuple[str, dict[str, Records]]:
     for one in records:
         if one["resourceType"] in TYPES:
             found[places[re.split("[/:]", one.get("encounter", {}).get("reference", one["id"]))[-1]]].append(one)
-    return patient, dict(zip(NAMES, found.values(), strict=True))
+    own = [one for one in records if one["resourceType"] == "Patient"]  # The gateway compares the birth dates.
+    return patient, {name: own + part for name, part in zip(NAMES, found.values(), strict=True)}
 
 
 async def four_vaults(hospital: Hospital, stack: ExitStack) -> dict[str, DemoVaultService]:
