@@ -7,6 +7,7 @@ with hers, and everybody else is shown.
 """
 
 import json
+import math
 import re
 from dataclasses import dataclass, field
 from random import Random
@@ -15,7 +16,9 @@ import pytest
 
 from p2pledger.custodian.adt.mllp import Frame
 from p2pledger.custodian.adt.receiver import Receiver
+from p2pledger.custodian.patients import enrolment
 from p2pledger.custodian.patients.index import PeopleTable
+from p2pledger.gateway.people import changed_links
 from p2pledger.home.config import AdtSection
 from p2pledger.wallet.keyring import Wallet
 from tests.support.custodian.adt_feed import message, pid
@@ -250,5 +253,8 @@ async def run(hospital, seed, steps):
     ],
 )
 async def test_two_people_never_share_an_identity_and_no_objection_is_lost(tmp_path, monkeypatch, seed):
+    # The model has no outages, and on a busy machine a slow write or search would count as one.
+    monkeypatch.setattr(enrolment, "_WRITE_S", math.inf)
+    monkeypatch.setattr(changed_links, "_WAIT_S", math.inf)
     async with hospital_in(tmp_path, monkeypatch, rules=3 + seed % 2) as hospital:
         await run(hospital, seed, 30)
