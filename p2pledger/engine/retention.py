@@ -120,7 +120,8 @@ class RetentionEnforcer:
 
     def _limit(self) -> Height:
         """Return the highest height that may be dropped. Clients, block sync and state sync need the newest blocks."""
-        newest = min(self._executor.durable, self._shown() or self._executor.durable)
+        offered = self._executor.provable()  # If the chain stops now, no newer checkpoint can be proven.
+        newest = 0 if offered is None else min(offered.height, self._shown() or offered.height)
         return Height(min(self._gone + STEP_HEIGHTS, newest - limits.PRUNE_DISTANCE_HEIGHTS))
 
     def _older_than(self, time_ms: int, limit: Height) -> Height:

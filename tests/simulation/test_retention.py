@@ -117,6 +117,26 @@ def test_who_comes_back_when_nobody_has_the_blocks_takes_headers_and_state() -> 
     lives(world, before + 5)
 
 
+def test_a_node_that_the_quorum_needs_gets_the_state_although_the_chain_has_stopped_at_a_checkpoint(monkeypatch):
+    """The newest checkpoint is stored before a header lists its root, so only the one before it can be served."""
+    monkeypatch.setattr(limits, "PRUNE_DISTANCE_HEIGHTS", 2 * limits.WINDOW_MAX + 1)
+    world = World(3, parameters=PARAMETERS, retentions=dict.fromkeys([0, 1], Retention(bytes_max=1)))
+    world.crash(AWAY)
+    lives(world, 45)
+    executor = world.nodes[2].engine.executor
+    world.submit(0)
+    while not executor.last.height == executor.checkpoint > 45:
+        world.step()
+    world.crash(2)
+    world.run_until(world.now + 5_000)
+    for node in world.nodes[:2]:
+        assert node.engine.executor.durable > node.engine.executor.last.executed_height
+        assert node.ledger.gone() > 0
+    world.restart(AWAY)
+    lives(world, max(world.heights()) + 5)
+    assert world.observer.reached["state taken"] == 1
+
+
 def test_a_whole_node_archives_while_it_runs_and_names_who_has_the_rest(tmp_path: Path) -> None:
     """A disk that takes no archive keeps the blocks in the stores until it does."""
     ward = Ward(tmp_path, checkpoint_interval=10)
