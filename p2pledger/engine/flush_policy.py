@@ -2,8 +2,8 @@
 
 A pruning proceeds in steps, one per flush. Each step first removes operations from batch bodies, durably. The flush
 then removes the events from the same transactions' receipts and records the progress. After a crash between the two,
-the step is repeated: it finds the operations gone and does the rest. Only heights that are durable in the state store
-are pruned, so a restart never has to execute a pruned block.
+the step is repeated: it finds the operations gone and does the rest. A step ends at the newest stored checkpoint whose
+root is in a header, so neither a restart nor a peer that downloads that state has to execute a pruned block.
 
 The node's own retention policy is in `retention.py`.
 """
@@ -86,7 +86,8 @@ class FlushPolicy:
             pruning = self._pruning(number)
         if pruning is None:
             return None
-        last = min(pruning.horizon, self._executor.durable, upto + STEP_HEIGHTS)
+        offered = self._executor.provable()
+        last = min(pruning.horizon, 0 if offered is None else offered.height, upto + STEP_HEIGHTS)
         writes: list[PutPruned] = []
         places: list[tuple[Height, int]] = []
         size = 0

@@ -11,10 +11,14 @@ from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.journal import CommittedRecord
+from p2pledger.engine.events import Flush, Now
 from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.engine.flush_policy import FlushPolicy
 from p2pledger.engine.gossip import PooledBatch
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.engine.proposals import Selection, build
+from p2pledger.engine.timers import Timers
+from p2pledger.execution.contract import Pruning
 from p2pledger.node.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.primitives.ids import Height, Millis, Nonce
 from p2pledger.primitives.limits import CHECKPOINT_TRANSACTIONS
@@ -139,3 +143,31 @@ def test_a_checkpoint_stays_readable_until_a_newer_one_can_be_proven() -> None:
         chain.append(batches)
         shown.append([snapshot.height for snapshot in chain.executor.checkpoints()])
     assert shown == [[0], [0], [3, 0], [4, 3, 0], [4, 3], [4]]
+
+
+def test_a_pruning_stops_at_the_newest_checkpoint_that_can_be_proven(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the chain stopped, a peer could download no later state, and would have to execute the blocks above it."""
+    pruning = Pruning(1, Height(1), frozenset(), None)
+    monkeypatch.setattr(RegisterApplication, "pruning", lambda _self, number, _state: pruning if number == 1 else None)
+    chain, batches = Chain(), [pooled(number) for number in range(3)]
+    executor, charter = chain.executor, first_epoch_config(FOUNDING)
+    policy = FlushPolicy(executor, chain.ledger, Timers(Now(0, 0)), lambda: None)
+
+    def commit_together(contents: list[list[PooledBatch]]) -> None:
+        """Build all headers before executing any, as a primary does on a slow network."""
+        headers = [executor.last]
+        for chosen in contents:
+            headers.append(build(headers[-1], Selection(chosen), executor, charter, WALL_START_MS))
+        for header, chosen in zip(headers[1:], contents, strict=True):
+            executor.apply(header, [(batch.batch, batch.transactions) for batch in chosen])
+            kept = [PutBody(batch.id, batch.data) for batch in chosen]
+            chain.ledger.apply([*kept, AppendBlock(CommittedRecord(header, None))])
+            for effect in policy.due():
+                if isinstance(effect, Flush):
+                    chain.state.flush(effect.flush)
+                    executor.flushed(effect.flush.height)
+
+    commit_together([batches[:1], [], batches[1:2], []])
+    assert (executor.durable, executor.provable(), executor.forgotten) == (4, None, (1, 0))
+    commit_together([batches[2:], []])
+    assert executor.forgotten == (1, 1)
