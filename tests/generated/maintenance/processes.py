@@ -15,6 +15,7 @@ import tempfile
 import time
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -188,6 +189,9 @@ class Daemon:
         if self.pid is None:
             return
         os.kill(self.pid, how)
+        if how == signal.SIGKILL:  # It cannot end its children, such as the vault service's `doctor`.
+            with suppress(ProcessLookupError):
+                os.killpg(self.pid, how)
         until(self._is_reaped, f"the process of {self.log.name} stops", 0.02)
 
     def _is_reaped(self):
