@@ -18,7 +18,7 @@ from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.manifest import ManifestEntry
 from p2pledger.records.vault import Vault
-from p2pledger.records.wholes import restricts_by_origin
+from p2pledger.records.wholes import Whole, denied_classes, restricts_by_origin
 from p2pledger.wallet.keyring import Custodian
 
 
@@ -32,6 +32,8 @@ class RecordSafeguards:
     wholes: Wholes = field(default_factory=dict)
     tied: frozenset[RecordRef] = frozenset()
     """The records that belong to what a former duplicate hides. We cannot know whose they are, so they are in doubt."""
+    follows_links: bool = False
+    """Whether `wholes` and `tied` had to be worked out from the chart. They cover only the batches in our own store."""
 
     @staticmethod
     async def of(
@@ -53,10 +55,11 @@ class RecordSafeguards:
             classes = RelatedClasses.at_custodian(custodian, pid)
         has_wholes = restricts_by_origin(consents)
         wholes = await trio.to_thread.run_sync(links.under, pid, consents, classes) if has_wholes else {}
-        tied = frozenset[RecordRef]()
-        for other, hidden in judge.hidden_by_separated(purpose).items():
+        tied, separated = frozenset[RecordRef](), judge.hidden_by_separated(purpose)
+        for other, hidden in separated.items():
             tied = tied.union(await trio.to_thread.run_sync(links.across, pid, other, hidden, custodian))
-        return RecordSafeguards(pid, classes, wholes, tied)
+        follows_links = bool(separated or (has_wholes and (Whole.excluded_by(consents) or denied_classes(consents))))
+        return RecordSafeguards(pid, classes, wholes, tied, follows_links)
 
     @property
     def apply(self) -> bool:

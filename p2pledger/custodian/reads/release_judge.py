@@ -20,10 +20,11 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Decision, Reader
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
 from p2pledger.health.records.commitments import RecordRef, record_handle
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, Rejected, StoreError
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.judge.chain_judge import JUDGED
-from p2pledger.records.manifest import ManifestEntry, SealedRecord
+from p2pledger.records.manifest import Manifest, ManifestEntry, SealedRecord
+from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.openings import opening_of
 from p2pledger.records.reader import OwnVault
 from p2pledger.records.vault import Vault
@@ -50,6 +51,8 @@ class ReleaseJudge:
     limits_roles: bool = True
     """False for the readers of our own gateways, which apply the same limits, or those in their own settings."""
     lookup: Lookup | None = None
+    replicas: Replicas | None = None
+    """Where to read a manifest that our own store has lost."""
 
     async def __call__(self, release: ReleaseRequest, reader: AccountKey) -> Code:
         """Return OK, or the reason for refusing. Raises Unavailable or StoreError."""
@@ -72,11 +75,11 @@ class ReleaseJudge:
         safeguards = await RecordSafeguards.of(judge, request.purpose, self.custodian, self.vault, self.wholes)
         role = await self._role_limits(judge.who.reader)
         is_restricted = judge.restrict(allowed, request).code  # The request may only have declared too little.
-        if role == NO_LIMITS and not (safeguards.apply or is_restricted):
+        if role == NO_LIMITS and not (safeguards.apply or safeguards.follows_links or is_restricted):
             return Code.OK
         if request.purpose != "BTG" and not role.allows_purpose(request.purpose):
             return Code.E_PURPOSE
-        entries = await trio.to_thread.run_sync(self._entries, release.openings)
+        entries = await self._entries(release.openings, None if safeguards.follows_links else self.replicas)
         for opening, entry in zip(release.openings, entries, strict=True):
             if not role.allows(entry.resource_type, opening.proof.leaf.month):
                 return Code.E_SCOPE
@@ -101,9 +104,18 @@ class ReleaseJudge:
         table = await trio.to_thread.run_sync(stored_role_limits, self.cards.tables)
         return table.for_reader("", reader.roles, self.ledger().time.now_ms())
 
-    def _entries(self, openings: Sequence[RecordOpening]) -> list[ManifestEntry]:
-        manifests = {batch_id: self.vault.manifest(batch_id) for batch_id in {one.batch_id for one in openings}}
+    async def _entries(self, openings: Sequence[RecordOpening], replicas: Replicas | None) -> list[ManifestEntry]:
+        batches = {one.batch_id for one in openings}
+        try:
+            manifests = await trio.to_thread.run_sync(lambda: {one: self.vault.manifest(one) for one in batches})
+        except (Rejected, StoreError):
+            if replicas is None or not replicas.holders:
+                raise
+            manifests = {one: await self._any_copy(one, replicas) for one in batches}
         return [manifests[one.batch_id].entry(one.proof.leaf.index) for one in openings]
+
+    async def _any_copy(self, batch_id: bytes, replicas: Replicas) -> Manifest:
+        return await trio.to_thread.run_sync(self.vault.open_sealed, batch_id, await replicas.get(batch_id))
 
     async def _described(self, request: AccessRequest, opening: RecordOpening, judge: ReaderJudge) -> AccessRequest:
         """Return a request that declares everything about one record."""

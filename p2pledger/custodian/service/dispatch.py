@@ -245,7 +245,7 @@ class CustodianDispatcher:
         directory of its code tables, and `emergency` that in which earlier releases keep emergency summaries. Partners
         may find patients by identifiers in the `shared_systems`.
         """
-        self._ledger, self._wallet, self._own = ledger, wallet(), own
+        self._ledger, self._wallet, self._own, self._replicas = ledger, wallet(), own, replicas
         tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
         self._people, self._cards, self._reasons = PeopleTable(tables), Cards(tables, ledger), EmergencyReasons(tables)
         self._directory = PatientDirectory(tables, custodian)
@@ -284,7 +284,7 @@ class CustodianDispatcher:
     def restricted(self, judge: Judge, caller: Caller | None = None) -> Judge:
         """Return a judge for the vault that also applies the restrictions which only the custodian knows of."""
         parts = self._ledger, self._cards, self._vault, self._lists.wholes, self._wallet.custodian
-        return ReleaseJudge(judge, *parts, not self._is_own_gateway(caller), self._lookup_for(caller))
+        return ReleaseJudge(judge, *parts, not self._is_own_gateway(caller), self._lookup_for(caller), self._replicas)
 
     async def prepare_fetch(self, caller: Caller, access_id: bytes) -> None:
         """Look for links before a fetch takes its turn, so that a slow FHIR server holds up no other reader."""

@@ -66,6 +66,7 @@ class StagedCustodian:
     asked: Counter[str] = field(default_factory=Counter)
     """What of the custodian service and the vault."""
     shared_systems: tuple[str, ...] = ()
+    replica_holders: Sequence[VaultAddress] = ()
 
     def __post_init__(self) -> None:
         self.node = BergsNode(self.ward.chain, self.ward.keepers[0], "Berg")
@@ -84,7 +85,7 @@ class StagedCustodian:
             trio.open_nursery() as nursery,
         ):
             own, vault = {AccountKey(GATEWAY.public)}, self.ward.vault
-            replicas = Replicas(vault.store, [], VAULT, chain.chain, 1, vault.can_open)
+            replicas = Replicas(vault.store, self.replica_holders, VAULT, chain.chain, 1, vault.can_open)
             tables, labels = self.folder / "office.db", self.folder / "labels"
             more = (replicas, tables, labels, self.staff_list, own, self.folder / "emergency", self.shared_systems)
             self.dispatcher = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, vault, *more)
