@@ -4,6 +4,7 @@ import { svelte } from '@sveltejs/vite-plugin-svelte'
 import { type Plugin, defineConfig } from 'vite'
 import { devServer } from './dev-server.ts'
 import { LANGUAGES, LOADED_APART, type Sentences, sentencesIn, writeModules } from './i18n.ts'
+import { withoutHydration } from './without-hydration.ts'
 
 writeModules()
 
@@ -79,7 +80,7 @@ function cssHash({ filename, hash }: { filename: string; hash: (text: string) =>
 }
 
 export default defineConfig({
-  plugins: [svelte({ compilerOptions: { runes: true, discloseVersion: false, cssHash } }), pdfFiles, worker, compressed, devServer(COPIED)],
+  plugins: [svelte({ compilerOptions: { runes: true, discloseVersion: false, cssHash } }), withoutHydration, pdfFiles, worker, compressed, devServer(COPIED)],
   base: './',
   build: {
     target: 'es2022',
@@ -94,8 +95,8 @@ export default defineConfig({
           groups: [
             { name: 'first', tags: ['$initial'], priority: 2 },
             { name: 'patient', test: /src\/(screens|core\/opening|parts\/Table|patient\/sign-in\/(copying|way-back))\.(ts|svelte)$/, priority: 1 },
-            // The same goes for what her later screens share with an open chart or with the consoles.
-            { name: 'shared', test: /src\/(patient\/(sources|carers\/appointments)|parts\/Slip|clinical\/entries|core\/care-links)\.(ts|svelte)$/ },
+            // The same goes for what her later screens, an open chart and the consoles share.
+            { name: 'shared', test: /src\/(patient\/(sources|carers\/appointments|rights\/words)|parts\/Slip|clinical\/(entries|Summary|federation|gateway-opening)|core\/(care-links|rights)|staff\/shares)\.(ts|svelte)$/ },
             { name: 'phrase', test: /src\/(core\/phrase\.ts|patient\/(ReadWallet|sign-in\/CopyStatus)\.svelte)$/ },
           ],
         },
