@@ -93,6 +93,19 @@ def test_the_reason_of_an_emergency_shows_only_as_it_was_written(patient: Visito
     patient.can_use(REASON)
 
 
+def test_a_wrong_reason_file_stays_refused_while_the_vault_is_asked_again(patient: Visitor) -> None:
+    lies(patient, [rewords])
+    why = patient.page.locator("summary", has_text="Why?").last
+    why.click()
+    patient.sees(UNPROVEN)
+    patient.opens("{}")
+    patient.sees("This is not the right file.")
+    why.click()
+    why.click()
+    patient.can_use(UNPROVEN)
+    patient.sees("This is not the right file.")
+
+
 def test_a_permission_for_kinds_opens_those_and_no_others(world: World, patient: Visitor) -> None:
     """F-05: the hospital gets the card, and the list says what was allowed."""
     stage, pid = world.stage, world.stage.patient[A].did

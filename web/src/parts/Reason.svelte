@@ -12,14 +12,18 @@
   const { commitment, ask }: { commitment: Bytes; ask?: () => Promise<string | null> } = $props()
   const task = new Task()
   let proven = $state<string | null>(null)
+  let hasAsked = $state(false)
 
-  function ontoggle({ currentTarget }: { currentTarget: HTMLDetailsElement }) {
-    if (currentTarget.open && ask && proven === null) void task.run(async () => (proven = await ask()))
+  async function ontoggle({ currentTarget }: { currentTarget: HTMLDetailsElement }) {
+    if (!currentTarget.open || !ask || proven !== null || task.isBusy) return
+    await task.run(async () => (proven = (await ask()) ?? proven)) // A file may have proven it meanwhile.
+    hasAsked = true
   }
 
   async function take(file: File) {
-    proven = provenReason(await file.text(), commitment)
-    if (proven === null) throw new WrongFile('not the reason of this access')
+    const reason = provenReason(await file.text(), commitment)
+    if (reason === null) throw new WrongFile('not the reason of this access')
+    proven = reason
   }
 </script>
 
@@ -27,7 +31,8 @@
   <summary>{words.allow.why}</summary>
   {#if proven === null}
     <Progress {task} />
-    {#if !task.isBusy}<Pick label={words.looked.askReason} {take} />{/if}
+    <!-- Once offered, the field stays during further lookups: removing it would lose the chosen file's error. -->
+    {#if !ask || hasAsked}<Pick label={words.looked.askReason} {take} />{/if}
   {:else}
     <p role="status">{words.looked.reason} <q>{proven}</q></p>
   {/if}
