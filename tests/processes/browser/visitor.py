@@ -17,10 +17,12 @@ AXE = Path(__file__).parents[3] / "web" / "node_modules" / "axe-core" / "axe.min
 JSQR = AXE.parents[1] / "jsqr" / "dist" / "jsQR.js"
 READ_QR_CODE = """async (png) => {
     const picture = await createImageBitmap(new Blob([Uint8Array.from(atob(png), (one) => one.charCodeAt(0))]))
-    const canvas = new OffscreenCanvas(1000, 1000).getContext('2d')
-    canvas.drawImage(picture, 0, 0, 1000, 1000)
-    return jsQR(canvas.getImageData(0, 0, 1000, 1000).data, 1000, 1000).data
+    const { width, height } = picture
+    const canvas = new OffscreenCanvas(width, height).getContext('2d')
+    canvas.drawImage(picture, 0, 0)
+    return jsQR(canvas.getImageData(0, 0, width, height).data, width, height)?.data
 }"""
+"""Reads the pixels as they are. In a stretched picture, jsQR sometimes mistakes data for the alignment pattern."""
 AUTHENTICATOR = {
     "protocol": "ctap2",
     "ctap2Version": "ctap2_1",
@@ -99,7 +101,9 @@ class Visitor:
         """Decode the QR code on the screen from its pixels, with another library than the one that drew it."""
         picture = b64encode(self.page.locator("svg.qr").screenshot()).decode()
         self.page.evaluate(JSQR.read_text() + "; null")
-        return self.page.evaluate(READ_QR_CODE, picture)
+        text = self.page.evaluate(READ_QR_CODE, picture)
+        assert text, f"jsQR cannot read data:image/png;base64,{picture}"
+        return text
 
     def scans(self, other: "Visitor") -> None:
         self.follows(other.shown_qr_code())
