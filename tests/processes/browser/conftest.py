@@ -65,6 +65,8 @@ def visit(browser: Browser, downloads: Path, tmp_path: Path) -> Iterator[Visit]:
     yield opened
     for context in browser.contexts:
         print(*(page.inner_text("body")[:1000] for page in context.pages))  # shown where the test has failed
+        for page in context.pages:
+            page.unroute_all(behavior="wait")  # A handler that outlives its context would fail in the next test.
         context.close()
     assert [one for one in wrong if not browsers.FIREFOX_UNCONNECTED.match(one)] == []
 
