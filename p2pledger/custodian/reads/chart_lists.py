@@ -107,7 +107,7 @@ class ChartLists:
         self._ledger, self._vault, self._cards, self._custodian = ledger, vault, cards, custodian
         self._listing = trio.Semaphore(LISTS_MAX)
         self.progress = ListProgress()
-        self.wholes = ChartWholes(vault, can_decrypt=custodian is not None)
+        self.wholes = ChartWholes(vault, can_decrypt=custodian is not None, lost=lost)
         self._priorities = ChartPriorities(vault)
         self._committed = LRUCache[bytes, bool](COMMITTED_MAX)
         """Batches that the chain is known to have."""
@@ -259,6 +259,7 @@ class ChartLists:
         reader, lost = judge.who.reader, await self._lost_batches([one.pid for one in identities])
         facts = (
             [one.batch_id for one in lost],
+            self._lost is not None and await self.wholes.lacks_links(ledger, pid, with_exclusions(held)),
             sorted(withheld),
             separated,
             await ledger.erasures(pid),

@@ -14,6 +14,8 @@ from weakref import WeakValueDictionary
 from cachetools import LRUCache
 from msgspec import structs
 
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.reads.lost_records import LostRecords, may_lack_batch
 from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part, with_refiled_visits
@@ -23,7 +25,7 @@ from p2pledger.health.fhir.identity import is_globally_unique
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.resources import local_id
-from p2pledger.health.fhir.ties import Tie, possible_ties
+from p2pledger.health.fhir.ties import TIED_TYPES, Tie, possible_ties
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry, copies_name, copies_of, encounter_name
@@ -58,29 +60,40 @@ class _Shape(NamedTuple):
     has_known_links: bool
 
 
+_LOST_SHAPES = tuple(_Shape(kind, names_visit=False, has_known_links=False) for kind in (*TIED_TYPES, "Appointment"))
+"""The records in a lost batch that could pass an exclusion on."""
+
+
 class ChartWholes:
     """Follows the links in one vault's charts. It is thread-safe."""
 
-    def __init__(self, vault: Vault, *, can_decrypt: bool) -> None:
+    def __init__(self, vault: Vault, *, can_decrypt: bool, lost: LostRecords | None = None) -> None:
         """A failover replica cannot decrypt, and withholds whatever might be a part of something excluded."""
         self._vault, self._can_decrypt, self._lock = vault, can_decrypt, threading.Lock()
+        self._lost = lost
         self._ties = LRUCache[bytes, RecordTies](_RECORDS_MAX)
         self._charts = LRUCache[Hashable, tuple[object, Wholes]](_CHARTS_MAX)
         self._turns: WeakValueDictionary[bytes, threading.Lock] = WeakValueDictionary()
         """The readers of one chart take turns, so that it is decrypted once."""
 
-    def under(self, pid: bytes, consents: Sequence[Consent], handles: RelatedClasses | None) -> Wholes:
+    async def lacks_links(self, ledger: LedgerClient, pid: bytes, consents: Sequence[Consent]) -> bool:
+        """Return whether a lost batch could tie some of a chart's records to what consents exclude."""
+        return bool(Whole.excluded_by(consents)) and await may_lack_batch(ledger, self._vault, self._lost, pid)
+
+    def under(
+        self, pid: bytes, consents: Sequence[Consent], handles: RelatedClasses | None, *, lacks_links: bool = False
+    ) -> Wholes:
         """Return what `of` does for all that consents exclude, with the classes if there are `handles` for them."""
         excluded, denied = Whole.excluded_by(consents), denied_classes(consents)
-        found = self.of(pid, excluded) if excluded else {}
+        found = self.of(pid, excluded, lacks_links=lacks_links) if excluded else {}
         if handles is None or not denied:
             return found
         by_class = self._cached(("classes", pid), [pid], denied, partial(self._by_class, pid, handles, denied))
         return {**found, **{ref: found.get(ref, frozenset()) | wholes for ref, wholes in by_class.items()}}
 
-    def of(self, pid: bytes, excluded: Whole) -> Wholes:
+    def of(self, pid: bytes, excluded: Whole, *, lacks_links: bool = False) -> Wholes:
         """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
-        return self._cached(pid, [pid], excluded, partial(self._follow, pid, excluded))
+        return self._cached(pid, [pid], (excluded, lacks_links), partial(self._follow, pid, excluded, lacks_links))
 
     def across(self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None) -> Collection[RecordRef]:
         """Return the records of a chart that are known to belong to what a former duplicate has excluded."""
@@ -114,10 +127,10 @@ class ChartWholes:
                     self._charts[key] = version, found
             return found
 
-    def _follow(self, pid: bytes, excluded: Whole) -> tuple[Wholes, Sequence[_Stored]]:
+    def _follow(self, pid: bytes, excluded: Whole, lacks_links: bool) -> tuple[Wholes, Sequence[_Stored]]:
         manifests = [*self._vault.chart(pid)]
         stored = [one for manifest in manifests for one in self._stored(manifest)]
-        return _wholes(stored, Lineage(manifests), _handles_in(manifests), excluded), stored
+        return _wholes(stored, Lineage(manifests), _handles_in(manifests), excluded, lacks_links=lacks_links), stored
 
     def _follow_across(
         self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None
@@ -226,7 +239,14 @@ def _handles_in(manifests: Sequence[Manifest]) -> dict[str, bytes]:
     return {one.name: one.handle for manifest in manifests for one in manifest.handles if one.kind != "label"}
 
 
-def _wholes(stored: Sequence[_Stored], lineage: Lineage, handles: Mapping[str, bytes], excluded: Whole) -> Wholes:
+def _wholes(
+    stored: Sequence[_Stored],
+    lineage: Lineage,
+    handles: Mapping[str, bytes],
+    excluded: Whole,
+    *,
+    lacks_links: bool = False,
+) -> Wholes:
     places = {one.ref: place for place, one in enumerate(stored)}
     later = ((place, lineage.later(ref)) for ref, place in places.items())
     graph = ChartGraph([one.ties for one in stored], {x: places[ref] for x, ref in later if ref and ref in places})
@@ -241,18 +261,47 @@ def _wholes(stored: Sequence[_Stored], lineage: Lineage, handles: Mapping[str, b
         found = excluded.visits_among(handles.get(encounter_name(x), b"") for x in {in_leaf, *visits} - {UNKNOWN})
         if stored[place].entry.encounter == UNKNOWN and UNKNOWN in visits and excluded.encounters:
             found.add(Whole(excluded.encounters).in_doubt(is_corrected=graph.is_corrected(place)))
+        elif lacks_links and UNKNOWN in visits and excluded.encounters:  # A lost visit may be part of a hidden stay.
+            found.add(Whole(excluded.encounters).in_doubt())
         return found
 
     marks = graph.hidden_with(by_name, by_visit, lambda one: one.is_in_doubt)
-    _mark_possible_parts(stored, marks)
+    if lacks_links:
+        _mark_parts_of_lost(stored, marks, lineage, excluded)
+    else:
+        _mark_possible_parts([_shape_of(one) for one in stored], marks)
     wholes = {one.ref: found for one, found in zip(stored, marks, strict=True)}
     wholes |= {copy: wholes[ref] | by_name(places[ref]) for copy, ref in lineage.originals.items() if ref in places}
     return {ref: frozenset(found) for ref, found in wholes.items() if found}
 
 
-def _mark_possible_parts(stored: Sequence[_Stored], marks: Sequence[set[Whole]]) -> None:
+def _mark_parts_of_lost(
+    stored: Sequence[_Stored], marks: Sequence[set[Whole]], lineage: Lineage, excluded: Whole
+) -> None:
+    """Do what `_mark_possible_parts` does, in a chart that has also lost records of unknown types.
+
+    Any of those may belong to an excluded visit, or be an excluded record that the rest of the chart lacks.
+    """
+    firsts, present = [lineage.first(one.ref) for one in stored], {one.ref for one in stored}
+    missing = excluded.records - {record_handle(one.batch_id, one.index) for one in firsts if one in present}
+    by_record = {Whole(records=missing, compartments=excluded.compartments).in_doubt()} if missing else set()
+    by_visit = {Whole(excluded.encounters).in_doubt()} if excluded.encounters else set()
+    for first, found in zip(firsts, marks, strict=True):
+        if first not in present:  # Its first version, by which a restriction names it, is unknown.
+            found.update(by_record)
+    # A hidden record may list parts that are lost, so its links do not count as known.
+    hidden = [(one, found) for one, found in zip(stored, marks, strict=True) if found]
+    shapes = [*map(_shape_of, stored), *(_shape_of(one)._replace(has_known_links=False) for one, _ in hidden)]
+    lost = [by_record | by_visit for _ in _LOST_SHAPES]
+    _mark_possible_parts([*shapes, *_LOST_SHAPES], [*marks, *({*found} for _, found in hidden), *lost])
+
+
+def _shape_of(record: _Stored) -> _Shape:
+    return _Shape(record.entry.resource_type, bool(record.entry.encounter), record.is_readable)
+
+
+def _mark_possible_parts(shapes: Sequence[_Shape], marks: Sequence[set[Whole]]) -> None:
     """Mark as in doubt all that could be hidden with an excluded record, by links that cannot be decrypted."""
-    shapes = [_Shape(one.entry.resource_type, bool(one.entry.encounter), one.is_readable) for one in stored]
     doubts = {one: set[Whole]() for one in shapes}
     waiting = {(shape, whole.in_doubt()) for shape, found in zip(shapes, marks, strict=True) for whole in found}
     while waiting:

@@ -10,12 +10,17 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from itertools import islice
 
+import trio
+
+from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.health import state_keys
-from p2pledger.health.records.batches import batch_of
+from p2pledger.health.records.batches import RecordedBatch, batch_of
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.erasure import NOTHING, ErasedOf
 from p2pledger.health.records.versions import decode_version
 from p2pledger.home.home import Home
+from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.records.vault import Vault
 from p2pledger.state.view import StateView
@@ -109,6 +114,24 @@ class LostRecords:
                 current = next(stored, None)
             if current != batch_id:
                 yield batch_id
+
+
+async def may_lack_batch(ledger: LedgerClient, vault: Vault, lost: LostRecords | None, pid: bytes) -> bool:
+    """Return whether a chart may lack a batch with unerased records, even if no comparison has noted that yet.
+
+    A failover replica has no `lost`. Raises like `Vault.chart`, or Unavailable.
+    """
+    if lost is not None and lost.is_due and await trio.to_thread.run_sync(lost.is_restore_uncompared):
+        return True
+    noted = [] if lost is None else await trio.to_thread.run_sync(lost.of, [pid])
+    for batch_id in {*await trio.to_thread.run_sync(vault.absent_batches, pid), *(one.batch_id for one in noted)}:
+        if (data := await ledger.current(state_keys.batch(batch_id))) is not None:
+            count = decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX).terms.n
+            data = await ledger.current(state_keys.erased(batch_id))
+            erased = NOTHING if data is None else decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
+            if not all(map(erased.has, range(count))):
+                return True
+    return False
 
 
 def accepted_as_lost(home: Home) -> set[str]:

@@ -5,6 +5,7 @@ Both a vault's listings and the records that it hands out pass through here, so 
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 from msgspec import structs
@@ -54,7 +55,9 @@ class RecordSafeguards:
         else:
             classes = RelatedClasses.at_custodian(custodian, pid)
         has_wholes = restricts_by_origin(consents)
-        wholes = await trio.to_thread.run_sync(links.under, pid, consents, classes) if has_wholes else {}
+        lacks_links = await links.lacks_links(judge.ledger, pid, consents)
+        find = partial(links.under, pid, consents, classes, lacks_links=lacks_links)
+        wholes = await trio.to_thread.run_sync(find) if has_wholes else {}
         tied, separated = frozenset[RecordRef](), judge.hidden_by_separated(purpose)
         for other, hidden in separated.items():
             tied = tied.union(await trio.to_thread.run_sync(links.across, pid, other, hidden, custodian))

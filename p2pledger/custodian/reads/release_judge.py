@@ -10,6 +10,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.patients.link_lookups import Lookup, following
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.reads.reader_judge import ReaderJudge
 from p2pledger.custodian.reads.record_safeguards import RecordSafeguards, in_compartments
 from p2pledger.custodian.reads.related_classes import Related
@@ -164,7 +165,8 @@ class JudgedVault:
         """Return the wanted records. Raises Rejected, or like `OwnVault.fetch`."""
         records = await OwnVault(self.vault).fetch(access_id, salt, scope, wanted)
         cards = Cards(self.tables, lambda: self.ledger)
-        wholes = ChartWholes(self.vault, can_decrypt=True)
+        lost = LostRecords(self.tables, self.vault, is_due=True)  # No service may have compared a restored vault.
+        wholes = ChartWholes(self.vault, can_decrypt=True, lost=lost)
         judge = ReleaseJudge(
             _left_to_validators, cards.ledger, cards, self.vault, wholes, self.custodian, lookup=self.lookup
         )
