@@ -33,7 +33,8 @@ class ArchivedBlocks:
         """
         executor = self.engine.executor
         window = keys.window_at(keys.nonces(number), executor.state)
-        if executor.gone and nonce <= window.highest and window.use(nonce) is None:
+        is_used = nonce <= window.highest and window.use(nonce) is None
+        if executor.gone and is_used and executor.receipt(number, nonce) is None:  # It may just not be durable yet.
             whom = self._where_to_ask(Height(executor.genesis + 1))
             raise Rejected(Code.E_NOT_FOUND, f"this node no longer has the receipt of nonce {nonce}; {whom}")
 

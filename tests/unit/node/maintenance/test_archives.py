@@ -6,6 +6,7 @@ import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -15,7 +16,9 @@ from p2pledger.engine.messages import PastReply
 from p2pledger.engine.retention import Retention
 from p2pledger.health.protocol_versions import KNOWN
 from p2pledger.home.home import Home
+from p2pledger.network.ledger_api import AwaitReceipt
 from p2pledger.node.client_port.archived_blocks import ArchivedBlocks
+from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.maintenance import snapshot
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.node.maintenance.resync import stopped
@@ -136,6 +139,15 @@ def test_who_asks_for_what_is_gone_is_told_so(node: Lone) -> None:
         assert refused.value.code == Code.E_NOT_FOUND
     old.demand(Height(gone + 1))
     old.demand_receipt(3, Nonce(500))
+
+
+def test_a_receipt_that_is_not_durable_yet_is_awaited_and_not_called_archived(node: Lone, monkeypatch) -> None:
+    sent = node.registration(PEOPLE + 5)
+    node.submit(sent)
+    receipts, replies = Receipts(node.engine, node.ledger, lambda: node.now), []
+    monkeypatch.setattr(receipts, "is_durable", lambda _: False)
+    assert receipts.answer(Mock(), AwaitReceipt(1, sent.body.sender, sent.body.nonce, False, 1_000), replies.append)
+    assert (len(receipts.waiting), replies) == (1, [])
 
 
 def test_archived_blocks_come_back(before: Home, home: Home) -> None:
