@@ -140,11 +140,14 @@ class ChartLists:
     async def _changed(
         self, judge: ReaderJudge, reader: AccountKey, request: ListChanged, colleague: AccountKey | None
     ) -> ChangedReply:
+        noticed = self._losses_noticed
         stamp = await self._stamp(judge)  # First, so that a later change is noticed next time.
         if stamp == request.stamp:
             return ChangedReply(None, stamp)
         codes, terms = set[int](), stamp[:_HALF]
         allowed, held = await self._allowed(judge, request.question, codes), judge.held
+        if self._losses_noticed != noticed:  # The stamp must carry the loss, so that the reader is warned.
+            return await self._changed(judge, reader, request, colleague)
         consents = with_exclusions(held)
         is_limited = Code.E_POLICY in codes
         only_adds = request.stamp[:_HALF] == terms and (is_limited or any(map(_is_used_up, consents)))
@@ -329,6 +332,10 @@ class ChartLists:
             judge.ledger, custodian, self._cards, who.account, request.organisation, request.purpose, who.colleague
         )
 
+    @property
+    def _losses_noticed(self) -> int:
+        return 0 if self._lost is None else self._lost.noticed_count
+
     async def _may_lack_all(self, pid: bytes) -> bool:
         return self._lost is not None and await trio.to_thread.run_sync(self._lost.may_lack_all, pid)
 
@@ -361,9 +368,9 @@ class ChartLists:
     ) -> PageReply:
         """Return some of the records that the reader would be allowed. Raises Unavailable or StoreError."""
         wanted = {name for window in request.windows for name in classes_in(window)}
-        mark = await self._mark(await self._lost_batches([request.pid]))
         async with self._listing:
             chart, manifests = await self._chart(request.pid)
+            mark = await self._mark(await self._lost_batches([request.pid]))
             if mark or (not manifests and await self._may_lack_all(request.pid)):  # Then "none recorded" is unknown.
                 coverage = {name: "limited" if level == "full" else level for name, level in coverage.items()}
             chart = replace(chart, entries=tuple(one for one in chart.entries if one.resource_class in wanted))
@@ -455,6 +462,8 @@ class ChartLists:
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
         """Return the index of the records that can be served, and their manifests."""
         kept = await trio.to_thread.run_sync(lambda: list(self._manifests(pid)))
+        if self._lost is not None:
+            await self._lost.notice(self._ledger(), pid, {one.batch_id for one in kept})
         manifests, erased = await self._committed_batches(kept)
         if not manifests:
             return ChartIndex(pid, pid, ()), []

@@ -1,13 +1,14 @@
 """Remember which charts lack batches that the chain lists, so that readers are warned and get the intact records.
 
 The chain has no index of batches by patient, so the vault service compares all of them when it starts and after a
-restore. A noted batch counts as lost only while the vault lacks it, so a repair takes effect at once.
+restore. Listing a chart reveals a later loss. A noted batch counts as lost only while the vault lacks it, so a repair
+takes effect at once.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice
 
 import trio
@@ -49,19 +50,38 @@ class LostBatch(Record, frozen=True):
 
 @dataclass(slots=True)
 class LostRecords:
-    """One vault's lost batches, by patient. The calls block, and raise StoreError."""
+    """One vault's lost batches, by patient. The plain calls block, and all raise StoreError."""
 
     tables: Tables
     vault: Vault
     is_due: bool = False
     """Whether the service is waiting for a comparison, so that `of` may be incomplete."""
     _accepted: set[str] | None = None
+    _noticed: dict[bytes, tuple[LostBatch, ...]] = field(default_factory=dict)
+    """The losses that this process has met while listing charts, by patient."""
+    noticed_count: int = 0
+
+    async def notice(self, ledger: LedgerClient, pid: bytes, listed: Collection[bytes]) -> None:
+        """Note the committed batches that the index has for a chart, but that were not `listed` from the store."""
+        if not (skipped := {*await trio.to_thread.run_sync(self.vault.index.entered_for, pid)}.difference(listed)):
+            return
+        noted = {one.batch_id for one in await trio.to_thread.run_sync(self.of, [pid])}
+        for batch_id in sorted(skipped - noted):
+            if count := await _size_unless_erased(ledger, batch_id):
+                rows = [await ledger.current(state_keys.version(batch_id, index)) for index in range(count)]
+                batch = LostBatch(batch_id, count, _earlier(filter(None, rows)))
+                if batch not in (known := self._noticed.get(pid, ())):
+                    self._noticed[pid] = (*known, batch)
+                    self.noticed_count += 1
 
     def of(self, pids: Collection[bytes]) -> list[LostBatch]:
         """Return the batches that these charts still lack."""
         rows = sorted(self.tables.get_many(_TABLE, pids).values())
         noted = (one for data in rows for one in decode(tuple[LostBatch, ...], data, ROW_BYTES_MAX))
-        return [one for one in noted if not self.vault.has_batch(one.batch_id)]
+        found = {one.batch_id: one for one in noted}
+        for one in (one for pid in sorted(pids) for one in self._noticed.get(pid, ())):
+            found.setdefault(one.batch_id, one)
+        return [one for one in found.values() if not self.vault.has_batch(one.batch_id)]
 
     def awaited(self, batch_ids: Collection[bytes]) -> list[bytes]:
         """Return those of these lost batches that the operator has not given up."""
@@ -125,13 +145,19 @@ async def may_lack_batch(ledger: LedgerClient, vault: Vault, lost: LostRecords |
         return True
     noted = [] if lost is None else await trio.to_thread.run_sync(lost.of, [pid])
     for batch_id in {*await trio.to_thread.run_sync(vault.absent_batches, pid), *(one.batch_id for one in noted)}:
-        if (data := await ledger.current(state_keys.batch(batch_id))) is not None:
-            count = decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX).terms.n
-            data = await ledger.current(state_keys.erased(batch_id))
-            erased = NOTHING if data is None else decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
-            if not all(map(erased.has, range(count))):
-                return True
+        if await _size_unless_erased(ledger, batch_id):
+            return True
     return False
+
+
+async def _size_unless_erased(ledger: LedgerClient, batch_id: bytes) -> int:
+    """Return the number of records in a batch, or 0 if it is not committed or all of them are erased."""
+    if (data := await ledger.current(state_keys.batch(batch_id))) is None:
+        return 0
+    count = decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX).terms.n
+    data = await ledger.current(state_keys.erased(batch_id))
+    erased = NOTHING if data is None else decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
+    return 0 if all(map(erased.has, range(count))) else count
 
 
 def accepted_as_lost(home: Home) -> set[str]:
@@ -174,5 +200,8 @@ def _batch_ids(organisation: bytes, open_state: _OpenState) -> Iterator[bytes]:
 
 
 def _superseded(batch_id: bytes, state: StateView) -> tuple[RecordRef, ...]:
-    versions = (decode_version(data) for _, data in state.scan(state_keys.versions(batch_id)))
-    return tuple(one.earlier for one in versions if one.earlier is not None)
+    return _earlier(data for _, data in state.scan(state_keys.versions(batch_id)))
+
+
+def _earlier(version_rows: Iterable[bytes]) -> tuple[RecordRef, ...]:
+    return tuple(one.earlier for one in map(decode_version, version_rows) if one.earlier is not None)

@@ -60,7 +60,8 @@ async def start_watcher(place, tables, monkeypatch):
         nursery.cancel_scope.cancel()
 
 
-async def test_a_chart_opens_with_a_warning_until_its_lost_batches_are_back(tmp_path, monkeypatch):
+@pytest.mark.parametrize("is_restarted", [True, False])
+async def test_a_chart_opens_with_a_warning_until_its_lost_batches_are_back(tmp_path, monkeypatch, is_restarted):
     async with vault_place(tmp_path, sample=False) as place:
         vault, tables = place.hospital.ward.vault, Tables(tmp_path / "office.db", CUSTODIAN)
         await place.take({"resourceType": "Patient", "id": "ann"}, finding("intact"), finding("corrected"))
@@ -71,11 +72,12 @@ async def test_a_chart_opens_with_a_warning_until_its_lost_batches_are_back(tmp_
         for batch_id in lost:
             vault.store.delete(batch_id)
 
-        await start_watcher(place, tables, monkeypatch)
+        if is_restarted:
+            await start_watcher(place, tables, monkeypatch)
+            assert {one.batch_id for one in LostRecords(tables, vault).of([PID])} == {*lost}
         assert await search(place, "Observation") == ({"intact"}, True)
         assert await search(place, "AllergyIntolerance") == (set(), True)
         assert WARNING in (await place.ask("GET", "Patient/ann/$summary")).text
-        assert {one.batch_id for one in LostRecords(tables, vault).of([PID])} == {*lost}
         assert LostRecords(tables, vault).of([id16("somebody else")]) == []
 
         for batch_id, manifest in lost.items():
@@ -89,7 +91,7 @@ async def test_a_wholly_lost_chart_warns_only_while_it_is_open_to_the_reader(tmp
         ward, sessions = place.hospital.ward, place.writing.records.sessions
         await place.take(ALLERGY)
         ward.vault.store.delete(*ward.vault.batches())
-        assert await doubts(place)
+        assert await search(place, "AllergyIntolerance") == (set(), True)
         await start_watcher(place, Tables(tmp_path / "office.db", CUSTODIAN), monkeypatch)
         monkeypatch.setattr(sessions, "stamps", asked := Mock(wraps=sessions.stamps))
         assert await search(place, "AllergyIntolerance") == (set(), True)
