@@ -272,6 +272,7 @@ class RestoreWatcher:
                 self._report(await trio.to_thread.run_sync(self.tables.count, MISSING))
                 is_due = False
                 await trio.to_thread.run_sync(self._compare_vault)
+                await self.lost.save_noticed()
                 failure, pause_s = "", _POLL_S
             except (P2PLedgerError, trio.TooSlowError, OSError) as error:
                 if failure != type(error).__name__:

@@ -140,13 +140,13 @@ class ChartLists:
     async def _changed(
         self, judge: ReaderJudge, reader: AccountKey, request: ListChanged, colleague: AccountKey | None
     ) -> ChangedReply:
-        noticed = self._losses_noticed
         stamp = await self._stamp(judge)  # First, so that a later change is noticed next time.
         if stamp == request.stamp:
             return ChangedReply(None, stamp)
         codes, terms = set[int](), stamp[:_HALF]
         allowed, held = await self._allowed(judge, request.question, codes), judge.held
-        if self._losses_noticed != noticed:  # The stamp must carry the loss, so that the reader is warned.
+        if self._lost is not None and not stamp.startswith(LOSS_MARK) and await self._lost_batches([held.pid]):
+            # The listing has revealed a loss. The stamp must carry it, so that the reader is warned.
             return await self._changed(judge, reader, request, colleague)
         consents = with_exclusions(held)
         is_limited = Code.E_POLICY in codes
@@ -290,6 +290,8 @@ class ChartLists:
         """Return whether a repair may yet bring records back to these charts. Raises Unavailable or StoreError."""
         if self._lost is None:
             return False
+        for pid in pids:
+            await self._lost.notice(self._ledger(), pid)
         lost = [one.batch_id for one in await self._lost_batches(pids)]
         if lost and await trio.to_thread.run_sync(self._lost.awaited, lost):
             return True
@@ -331,10 +333,6 @@ class ChartLists:
         return CoverageQuery(
             judge.ledger, custodian, self._cards, who.account, request.organisation, request.purpose, who.colleague
         )
-
-    @property
-    def _losses_noticed(self) -> int:
-        return 0 if self._lost is None else self._lost.noticed_count
 
     async def _may_lack_all(self, pid: bytes) -> bool:
         return self._lost is not None and await trio.to_thread.run_sync(self._lost.may_lack_all, pid)

@@ -1,8 +1,8 @@
 """Remember which charts lack batches that the chain lists, so that readers are warned and get the intact records.
 
 The chain has no index of batches by patient, so the vault service compares all of them when it starts and after a
-restore. Listing a chart reveals a later loss. A noted batch counts as lost only while the vault lacks it, so a repair
-takes effect at once.
+restore. A listing or a conditional write reveals a later loss. A noted batch counts as lost only while the vault lacks
+it, so a repair takes effect at once.
 """
 
 from collections import defaultdict
@@ -58,29 +58,41 @@ class LostRecords:
     """Whether the service is waiting for a comparison, so that `of` may be incomplete."""
     _accepted: set[str] | None = None
     _noticed: dict[bytes, tuple[LostBatch, ...]] = field(default_factory=dict)
-    """The losses that this process has met while listing charts, by patient."""
-    noticed_count: int = 0
+    """The losses that this process has met and not saved yet, by patient. A read must not depend on a write."""
 
-    async def notice(self, ledger: LedgerClient, pid: bytes, listed: Collection[bytes]) -> None:
-        """Note the committed batches that the index has for a chart, but that were not `listed` from the store."""
-        if not (skipped := {*await trio.to_thread.run_sync(self.vault.index.entered_for, pid)}.difference(listed)):
-            return
-        noted = {one.batch_id for one in await trio.to_thread.run_sync(self.of, [pid])}
-        for batch_id in sorted(skipped - noted):
+    async def notice(self, ledger: LedgerClient, pid: bytes, listed: Collection[bytes] = ()) -> None:
+        """Note the committed batches that the index has for a chart and the store lacks. Those `listed` are there."""
+        for batch_id in await trio.to_thread.run_sync(self._unnoted, pid, listed):
             if count := await _size_unless_erased(ledger, batch_id):
                 rows = [await ledger.current(state_keys.version(batch_id, index)) for index in range(count)]
                 batch = LostBatch(batch_id, count, _earlier(filter(None, rows)))
-                if batch not in (known := self._noticed.get(pid, ())):
-                    self._noticed[pid] = (*known, batch)
-                    self.noticed_count += 1
+                self._noticed[pid] = (*self._noticed.get(pid, ()), batch)
+
+    def _unnoted(self, pid: bytes, listed: Collection[bytes]) -> list[bytes]:
+        absent = {one for one in self.vault.index.entered_for(pid) if not (one in listed or self.vault.has_batch(one))}
+        return sorted(absent - {one.batch_id for one in self.of([pid])}) if absent else []
+
+    async def save_noticed(self) -> None:
+        """Move the noticed losses to the database, where `member losses` and the other services find them."""
+        for pid, batches in [*self._noticed.items()]:
+            await trio.to_thread.run_sync(self._save, pid, batches)
+            if self._noticed[pid] is batches:
+                del self._noticed[pid]
+
+    def _save(self, pid: bytes, batches: Iterable[LostBatch]) -> None:
+        if lacking := {one.batch_id: one for one in batches if not self.vault.has_batch(one.batch_id)}:
+            with self.tables.transaction() as rows:
+                data = rows.get(_TABLE, pid)
+                noted = () if data is None else decode(tuple[LostBatch, ...], data, ROW_BYTES_MAX)
+                rows.put(_TABLE, {pid: encode(tuple(({one.batch_id: one for one in noted} | lacking).values()))})
+            self._accepted = None  # The list may name batches that are noted only now.
 
     def of(self, pids: Collection[bytes]) -> list[LostBatch]:
         """Return the batches that these charts still lack."""
+        noticed = [one for pid in sorted(pids) for one in self._noticed.get(pid, ())]  # First, as they may be moving.
         rows = sorted(self.tables.get_many(_TABLE, pids).values())
         noted = (one for data in rows for one in decode(tuple[LostBatch, ...], data, ROW_BYTES_MAX))
-        found = {one.batch_id: one for one in noted}
-        for one in (one for pid in sorted(pids) for one in self._noticed.get(pid, ())):
-            found.setdefault(one.batch_id, one)
+        found = {one.batch_id: one for one in (*noted, *noticed)}
         return [one for one in found.values() if not self.vault.has_batch(one.batch_id)]
 
     def awaited(self, batch_ids: Collection[bytes]) -> list[bytes]:
@@ -180,7 +192,7 @@ def share_accepted(tables: Tables, accepted: set[str]) -> None:
 
 
 def has_noted_losses(home: Home, tables: Tables) -> bool:
-    """Return whether the last comparison has missed a batch that was not given up. It may be back by now."""
+    """Return whether a batch was noted as lost and has not been given up. It may be back by now."""
     return bool({one.batch_id.hex() for one in _noted(tables)} - accepted_as_lost(home))
 
 

@@ -192,6 +192,28 @@ async def test_a_conditional_write_waits_for_lost_records_that_it_could_match(tm
         assert len((await search(place, "Observation"))[0]) == 2
 
 
+async def test_a_batch_that_is_lost_while_the_service_runs_gets_no_twin_and_can_be_given_up(tmp_path, monkeypatch):
+    async def put():
+        record = finding("any", next(values), identifier=[{"system": "urn:lab", "value": "k"}])
+        del record["id"]
+        return (await place.ask("PUT", "Observation?identifier=urn:lab|k", record, **FEED)).status_code
+
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        vault, noted, values = place.hospital.ward.vault, place.hospital.dispatcher.lost, iter("123")
+        place.hospital.staff("dr-weber,physician,,", "feed,physician,,")
+        assert await put() == 201
+        (batch_id,) = vault.batches()
+        vault.store.delete(batch_id)
+        assert await put() == 503
+
+        monkeypatch.setattr(LostRecords, "compare", lambda *_: None)  # A running service does not compare again.
+        await start_watcher(place, noted.tables, monkeypatch)
+        monkeypatch.setattr(restore_losses, "_missing_batches", lambda _: [batch_id.hex()])
+        restore_losses.accept_losses(SimpleNamespace(layout=Layout(place.hospital.folder)), noted.tables)
+        assert await put() == 201
+        assert (await search(place, "Observation"))[1]
+
+
 def test_a_recorded_acceptance_ends_the_wait(tmp_path):
     tables, batch_id = Tables(tmp_path / "office.db", CUSTODIAN), id16("batch")
     lost = LostRecords(tables, None)
