@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 import pytest
 import trio
 
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.vault_service import RecordService
 from tests.privacy.harness.play import play
@@ -38,6 +39,19 @@ def test_a_damaged_record_is_an_outage_that_ends_with_its_repair(damage):
     assert after.shown == [_RESULT]
 
 
+@pytest.fixture
+def restored_index(monkeypatch):
+    """Let the index lack the lost batches too, as after a restore of the database, so that no listing reveals them."""
+    monkeypatch.setattr(LostRecords, "_unnoted", lambda *_: [])
+
+
+def test_a_lost_correction_that_the_index_lists_is_reported_at_once():
+    (during,) = _answers(2, Relabel(_RESULT.name, "PSY"), Fail("unchecked restore"), _SEARCH, others=[_INTACT])
+    assert during.shown == [_INTACT]
+    assert "has lost records" in during.text
+
+
+@pytest.mark.usefixtures("restored_index")
 def test_a_lost_correction_is_an_outage_until_the_vault_has_been_compared_with_the_chain():
     (during,) = _answers(2, Relabel(_RESULT.name, "PSY"), Fail("unchecked restore"), _SEARCH)
     assert (during.status, during.shown) == (503, [])
@@ -73,6 +87,7 @@ def test_whatever_needs_the_damaged_record_itself_still_fails(damage):
     assert [one.status for one in answers] == [503] * 4
 
 
+@pytest.mark.usefixtures("restored_index")
 def test_a_lost_correction_hides_only_the_version_that_it_has_replaced():
     (during,) = _answers(2, Relabel(_RESULT.name, "PSY"), Fail("unchecked restore"), _SEARCH, others=[_INTACT])
     assert during.shown == [_INTACT]
