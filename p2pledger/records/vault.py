@@ -176,10 +176,6 @@ class Vault:
         """Return hashes that change whenever a patient's manifests do, without decrypting any. Raises like `chart`."""
         return [sha256(self.sealed_manifest(one)) for one in self.index.batches_of(pid) if self.has_batch(one)]
 
-    def absent_batches(self, pid: bytes) -> list[bytes]:
-        """Return the batches that `chart` skips. Only the chain can tell a lost one from one that was never stored."""
-        return [one for one in self.index.batches_of(pid) if not self.has_batch(one)]
-
     def _manifests(self, pid: bytes, batches: Sequence[bytes]) -> Iterator[Manifest]:
         for batch_id in batches:
             try:

@@ -27,6 +27,8 @@ class Whole(Value, frozen=True):
     """Whether that doubt comes from a correction (`fhir.correction_tags`), so that no further update may resolve it."""
     classes: frozenset[bytes] = frozenset()
     """If given, the whole is a class (`compartments.further_classes`), and `compartments` are the record's in it."""
+    is_by_loss: bool = False
+    """Whether the doubt comes from links that are lost or cannot be read, so that a repair may confirm it."""
 
     @staticmethod
     def excluded_by(consents: Iterable[Consent]) -> "Whole":
@@ -60,6 +62,15 @@ class Whole(Value, frozen=True):
         """Return the whole of a record that might belong to any of this."""
         return structs.replace(self, is_in_doubt=True, is_corrected=is_corrected)
 
+    def by_lost_link(self) -> "Whole":
+        """Return the whole of a record that a lost link might tie to one with this whole."""
+        return structs.replace(self.in_doubt(), is_by_loss=self.may_be_stated)
+
+    @property
+    def may_be_stated(self) -> bool:
+        """Whether the chart says that the record belongs to this, or may say so once it is repaired."""
+        return self.is_by_loss or not self.is_in_doubt
+
 
 def denied_scopes(consents: Iterable[Consent]) -> list[ConsentGrant | PolicyException]:
     """Return the parts of a chart that consents deny to any reader. They are given as for `Whole.excluded_by`."""
@@ -88,7 +99,7 @@ def restricts_by_origin(consents: Iterable[Consent]) -> bool:
 
 def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], handles: Collection[bytes]) -> Restricted:
     """Return how consents cover a record, given its wholes and the handles of its authors, class and compartment."""
-    scopes, certain = denied_scopes(consents), [one for one in wholes if one.is_corrected or not one.is_in_doubt]
+    scopes, certain = denied_scopes(consents), [one for one in wholes if one.is_corrected or one.may_be_stated]
     handles = {*handles, *(x for one in certain if one.classes for x in (*one.classes, *one.compartments))}
     return Restricted(
         by_visit=any(one.encounters for one in certain),

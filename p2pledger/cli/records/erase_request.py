@@ -153,9 +153,11 @@ def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None)
 def _decider(connection: Connection) -> "ErasureDecider":
     from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now, merged_now
     from p2pledger.custodian.erasure.versions import ErasurePlans
+    from p2pledger.custodian.reads.lost_records import LostRecords
 
     vault = vault_of(connection, connection.organisation())
-    plans = ErasurePlans(connection.home().layout.erasures, tables_of(connection))
+    tables = tables_of(connection)
+    plans, lost = ErasurePlans(connection.home().layout.erasures, tables), LostRecords.without_service(tables, vault)
     return ErasureDecider(
         vault,
         plans,
@@ -163,6 +165,7 @@ def _decider(connection: Connection) -> "ErasureDecider":
         partial(_all_erasures, connection),
         lambda pid: connection.ask(connection.organisation().account, lambda ledger: hidden_now(ledger, pid)),
         lambda pid: connection.ask(connection.organisation().account, lambda ledger: merged_now(ledger, pid)),
+        lambda pid: connection.ask(connection.organisation().account, lambda ledger: lost.may_lack_batch(ledger, pid)),
     )
 
 

@@ -73,6 +73,8 @@ class ErasureDecider:
     """Returns what `hidden_now` does for a patient."""
     merged_with: Callable[[bytes], Sequence[bytes]]
     """Returns what `merged_now` does for a patient."""
+    lacks_links: Callable[[bytes], bool]
+    """Returns what `LostRecords.may_lack_batch` does for a patient."""
 
     def refuse(self, erase_id: bytes, basis: ErasureBasis | None, reason: bytes | None = None) -> None:
         """Keep all the records."""
@@ -178,11 +180,13 @@ class ErasureDecider:
         if not (hidden := self.hidden_of(pid)):
             return
         going, links = self._decided(pid, [*self.vault.chart(pid)]), ChartWholes(self.vault, can_decrypt=True)
-        if found := links.uncovered_without(pid, hidden, {*going, *leaving}):
+        lacks_links = self.lacks_links(pid)
+        if found := links.uncovered_without(pid, hidden, {*going, *leaving}, lacks_links=lacks_links):
             raise InvalidInput(
                 f"nothing was decided, because this erasure would show {counted(len(found), 'record')} that the "
                 "patient hides with a visit or record which is to be erased. Have her hide them as single records or "
-                "lift her restriction, erase them first, or keep the records that list them: "
+                "lift her restriction, erase them first, or keep the records that list them"
+                + (". Her chart may lack a batch, so run 'p2pledger vault repair' first: " if lacks_links else ": ")
                 + ", ".join(map(str, found))
             )
 

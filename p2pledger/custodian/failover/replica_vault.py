@@ -90,10 +90,6 @@ class CopiedVault(Vault):
         """Return the hashes of the manifests that we can decrypt. A key can arrive later than its manifest."""
         return [sha256(encode(one)) for one in self.chart(pid)]
 
-    def absent_batches(self, pid: bytes) -> list[bytes]:
-        """Return the batches that `chart` skips. Unlike `unreadable_batches`, this tries every manifest."""
-        return [one for one in _batch_ids(self._tables.get(_CHARTS, pid)) if self._opened(one) is None]
-
     def unreadable_batches(self, pids: Collection[bytes]) -> list[bytes]:
         """Return the batches that `chart` leaves out, although we could once decrypt their manifests.
 

@@ -12,12 +12,14 @@ from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_rec
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
 from p2pledger.custodian.patients.reviews import ReviewRows
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.restrictions import Restrict
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.records.vault import Vault
+from p2pledger.records.wholes import Whole
 from p2pledger.wallet.keyring import Custodian, Patient
 
 
@@ -30,11 +32,13 @@ async def ingest_context(
     capsules: Capsules | None,
     source: str = "",
     tables: Tables | None = None,
+    lost: LostRecords | None = None,
 ) -> IngestContext:
     """Return the ingest context for records of these patients. Only members may ask the chain for their consents.
 
     Pass None as `capsules` if nobody but the custodian and the patient may ever read the records. Pass the custodian's
-    `tables`, so that corrections also keep the restrictions of duplicates that the chain does not know of.
+    `tables`, so that corrections also keep the restrictions of duplicates that the chain does not know of, and
+    those that a lost batch may pass on. The vault service also passes its own `lost`.
     """
     pids = [patient.pid for patient in patients]
     # This order matters: a merge stops being unconfirmed only after the chain has it.
@@ -44,6 +48,9 @@ async def ingest_context(
     for pid, others in unconfirmed.items():
         found[pid][1].extend([one for other in others for one in await excluding_consents(ledger, other)])
     consents = {pid: own for pid, (own, _) in found.items()}
+    if lost is None and tables is not None:
+        lost = LostRecords.without_service(tables, vault)
+    excluding = [pid for pid, held in consents.items() if Whole.excluded_by(held)]
     return IngestContext(
         custodian,
         capsules=capsules,
@@ -57,6 +64,7 @@ async def ingest_context(
         excluded_months={pid: excluded_months(held) for pid, held in consents.items()},
         consents=consents,
         merged_consents={pid: merged for pid, (_, merged) in found.items()},
+        lacking_links=() if lost is None else {pid for pid in excluding if await lost.may_lack_batch(ledger, pid)},
     )
 
 

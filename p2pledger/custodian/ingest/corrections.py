@@ -71,7 +71,8 @@ class Corrections:
             return items
         handles, changed = RelatedClasses.at_custodian(self.context.custodian, self.pid), dict[int, ExtractedResource]()
         # These decrypt the chart, so they wait for the first record that needs them.
-        wholes = cache(partial(ChartWholes(self.vault, can_decrypt=True).under, self.pid, consents, handles))
+        links, lacks_links = ChartWholes(self.vault, can_decrypt=True), self.pid in self.context.lacking_links
+        wholes = cache(partial(links.under, self.pid, consents, handles, lacks_links=lacks_links))
         visits = cache(self._visits)
         for place, item in enumerate(items):
             for held in self.comparison.corrected_by(item) if is_restricted else ():

@@ -166,6 +166,8 @@ class IngestContext:
     """By pid, the consents of the identities that she is merged with, or whose restrictions she inherits."""
     merged: Mapping[bytes, Sequence[bytes]] = field(default_factory=dict)
     """By pid, the other identities whose records count as part of the chart when labels are inherited."""
+    lacking_links: Collection[bytes] = ()
+    """The pids whose charts may lack a batch that ties records to an excluded visit or record."""
 
     @property
     def month(self) -> int:

@@ -17,7 +17,7 @@ from p2pledger.custodian.reads.chart_priorities import PRIORITY_CLASSES, ChartPr
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.reads.coverage import CoverageQuery
 from p2pledger.custodian.reads.list_progress import ListProgress
-from p2pledger.custodian.reads.lost_records import LostBatch, LostRecords
+from p2pledger.custodian.reads.lost_records import LostBatch, LostRecords, committed, erased_of, unerased
 from p2pledger.custodian.reads.reader_judge import ReaderJudge
 from p2pledger.custodian.reads.record_safeguards import RecordSafeguards
 from p2pledger.health import state_keys
@@ -27,12 +27,10 @@ from p2pledger.health.consent.evaluator import presented_actor, serves
 from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusions
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.fhir.origins import UNKNOWN
-from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.health.records.erasure import NOTHING, ErasedOf
+from p2pledger.health.records.erasure import ErasedOf
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
-from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
@@ -43,6 +41,7 @@ from p2pledger.records.request_search import RecordGroup, RequestTerms, RequestV
 from p2pledger.records.staff_access import unknown_record
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage, last_versions
+from p2pledger.records.wholes import Whole
 from p2pledger.records.wire.custodian_wire import (
     DOUBT_MARK,
     LOSS_MARK,
@@ -259,10 +258,13 @@ class ChartLists:
         every = (one for each in (*identities, *(rule.held for rule in judge.separated)) for one in each.consents)
         # A consent loses its labels when the proxy who signed it becomes limited.
         consents = [(one.terms.consent_id, one.is_in_force(setting.time_ms), one.terms.labels) for one in every]
+        is_linked = bool(judge.separated or Whole.excluded_by(with_exclusions(held)))
+        linked = [pid, *(one.held.pid for one in judge.separated)] if is_linked else []
+        incomplete = [await self.wholes.lacks_links(ledger, one) for one in linked]  # First, as it may note a loss.
         reader, lost = judge.who.reader, await self._lost_batches([one.pid for one in identities])
         facts = (
             [one.batch_id for one in lost],
-            self._lost is not None and await self.wholes.lacks_links(ledger, pid, with_exclusions(held)),
+            incomplete,
             sorted(withheld),
             separated,
             await ledger.erasures(pid),
@@ -282,9 +284,7 @@ class ChartLists:
         """Return the mark of a chart that has lost these batches, or nothing if it is taken to be complete."""
         if lost:
             return LOSS_MARK
-        if self._lost is None or not self._lost.is_due:
-            return b""
-        return DOUBT_MARK if await trio.to_thread.run_sync(self._lost.is_restore_uncompared) else b""
+        return DOUBT_MARK if self._lost is not None and await self._lost.is_in_doubt() else b""
 
     async def awaits_repair(self, pids: Collection[bytes]) -> bool:
         """Return whether a repair may yet bring records back to these charts. Raises Unavailable or StoreError."""
@@ -339,19 +339,13 @@ class ChartLists:
 
     async def _lost_batches(self, pids: Collection[bytes]) -> list[LostBatch]:
         """Return the batches that these charts lack, except those whose records have all been erased."""
-        lacking = [(one, await self._erased_of(one.batch_id)) for one in await self._lacking(pids)]
-        return [one for one, erased in lacking if not all(map(erased.has, range(one.count)))]
+        return await unerased(self._ledger(), await self._lacking(pids))
 
     async def _lacking(self, pids: Collection[bytes]) -> list[LostBatch]:
         """Return the committed batches that these charts lack. A replica knows only those that it once had."""
         if self._lost is not None:
             return await trio.to_thread.run_sync(self._lost.of, pids)
-        lacking = list[LostBatch]()
-        for batch_id in await trio.to_thread.run_sync(self._unreadable, pids):
-            if (data := await self._ledger().current(state_keys.batch(batch_id))) is not None:
-                batch = decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX)
-                lacking.append(LostBatch(batch_id, batch.terms.n, ()))
-        return lacking
+        return await committed(self._ledger(), await trio.to_thread.run_sync(self._unreadable, pids))
 
     async def _preview(self, judge: ReaderJudge, request: _Listing, manifests: Sequence[Manifest]) -> AccessPreview:
         safeguards = await RecordSafeguards.of(judge, request.purpose, self._custodian, self._vault, self.wholes)
@@ -491,7 +485,7 @@ class ChartLists:
             async with limit:
                 try:
                     if not failures and await self._is_committed(batch_id):
-                        erased[batch_id] = await self._erased_of(batch_id)
+                        erased[batch_id] = await erased_of(self._ledger(), batch_id)
                 except P2PLedgerError as error:
                     failures.append(error)
 
@@ -502,10 +496,6 @@ class ChartLists:
         if failures:
             raise failures[0]
         return [manifest for manifest in kept if manifest.batch_id in erased], erased
-
-    async def _erased_of(self, batch_id: bytes) -> ErasedOf:
-        data = await self._ledger().current(state_keys.erased(batch_id))
-        return NOTHING if data is None else decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
 
     async def _is_committed(self, batch_id: bytes) -> bool:
         if batch_id not in self._committed:

@@ -15,7 +15,7 @@ from cachetools import LRUCache
 from msgspec import structs
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.reads.lost_records import LostRecords, may_lack_batch
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part, with_refiled_visits
@@ -76,9 +76,9 @@ class ChartWholes:
         self._turns: WeakValueDictionary[bytes, threading.Lock] = WeakValueDictionary()
         """The readers of one chart take turns, so that it is decrypted once."""
 
-    async def lacks_links(self, ledger: LedgerClient, pid: bytes, consents: Sequence[Consent]) -> bool:
-        """Return whether a lost batch could tie some of a chart's records to what consents exclude."""
-        return bool(Whole.excluded_by(consents)) and await may_lack_batch(ledger, self._vault, self._lost, pid)
+    async def lacks_links(self, ledger: LedgerClient, pid: bytes) -> bool:
+        """Return whether a chart may lack a batch. A failover replica cannot know that it has received them all."""
+        return self._lost is None or await self._lost.may_lack_batch(ledger, pid)
 
     def under(
         self, pid: bytes, consents: Sequence[Consent], handles: RelatedClasses | None, *, lacks_links: bool = False
@@ -95,17 +95,27 @@ class ChartWholes:
         """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
         return self._cached(pid, [pid], (excluded, lacks_links), partial(self._follow, pid, excluded, lacks_links))
 
-    def across(self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None) -> Collection[RecordRef]:
-        """Return the records of a chart that are known to belong to what a former duplicate has excluded."""
-        find = partial(self._follow_across, pid, other, excluded, custodian)
-        return self._cached((pid, other), [pid, other], excluded, find).keys()
+    def across(
+        self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None, *, lacks_links: bool
+    ) -> Collection[RecordRef]:
+        """Return a chart's records that belong to what a former duplicate has excluded, or that a lost link may add."""
+        find = partial(self._follow_across, pid, other, excluded, custodian, lacks_links)
+        return self._cached((pid, other), [pid, other], (excluded, lacks_links), find).keys()
 
-    def uncovered_without(self, pid: bytes, excluded: Whole, gone: Collection[RecordRef]) -> list[RecordRef]:
+    def uncovered_without(
+        self, pid: bytes, excluded: Whole, gone: Collection[RecordRef], *, lacks_links: bool
+    ) -> list[RecordRef]:
         """Return the latest versions of the records that are excluded only by way of those that are `gone`."""
-        before, manifests = self.of(pid, excluded), [*self._vault.chart(pid)]
+        manifests, found = [*self._vault.chart(pid)], self.of(pid, excluded, lacks_links=lacks_links)
+        lineage = Lineage(manifests)
+        # A repair may show that some of them are excluded, and with them their parts.
+        firsts = (lineage.first(ref) for ref in gone if any(one.is_by_loss for one in found.get(ref, ())))
+        doubted = {record_handle(one.batch_id, one.index) for one in firsts}
+        excluded = structs.replace(excluded, records=excluded.records | doubted)
+        before = self.of(pid, excluded)
         left = [one.without([x.index for x in one.entries if one.ref(x.index) in gone]) for one in manifests]
         stored = [one for manifest in left for one in self._stored(manifest)]
-        after, lineage = _wholes(stored, Lineage(left), _handles_in(left), excluded), Lineage(manifests)
+        after = _wholes(stored, Lineage(left), _handles_in(left), excluded)
         remaining = (one.ref for one in stored if one.ref in before and lineage.later(one.ref) is None)
         return [ref for ref in remaining if not _covers(after.get(ref, ()), before[ref])]
 
@@ -133,7 +143,7 @@ class ChartWholes:
         return _wholes(stored, Lineage(manifests), _handles_in(manifests), excluded, lacks_links=lacks_links), stored
 
     def _follow_across(
-        self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None
+        self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None, lacks_links: bool
     ) -> tuple[Wholes, Sequence[_Stored]]:
         manifests, others = [*self._vault.chart(pid)], [*self._vault.chart(other)]
         own, theirs = ([one for manifest in some for one in self._stored(manifest)] for some in (manifests, others))
@@ -152,10 +162,10 @@ class ChartWholes:
         stored = [*own, *(_renamed(one, taken) for one in theirs)]
         tied = with_refiled_visits([one.ties for one in stored])
         stored = [replace(one, ties=ties) for one, ties in zip(stored, tied, strict=True)]
-        found = _wholes(stored, Lineage([*manifests, *others]), handles, excluded)
+        found = _wholes(stored, Lineage([*manifests, *others]), handles, excluded, lacks_links=lacks_links)
         batches = {one.batch_id for one in manifests}
-        certain = (ref for ref, wholes in found.items() if any(not one.is_in_doubt for one in wholes))
-        return {ref: found[ref] for ref in certain if ref.batch_id in batches}, stored
+        stated = (ref for ref, wholes in found.items() if any(one.may_be_stated for one in wholes))
+        return {ref: found[ref] for ref in stated if ref.batch_id in batches}, stored
 
     def _by_class(
         self, pid: bytes, handles: RelatedClasses, denied: Collection[bytes]
@@ -261,8 +271,8 @@ def _wholes(
         found = excluded.visits_among(handles.get(encounter_name(x), b"") for x in {in_leaf, *visits} - {UNKNOWN})
         if stored[place].entry.encounter == UNKNOWN and UNKNOWN in visits and excluded.encounters:
             found.add(Whole(excluded.encounters).in_doubt(is_corrected=graph.is_corrected(place)))
-        elif lacks_links and UNKNOWN in visits and excluded.encounters:  # A lost visit may be part of a hidden stay.
-            found.add(Whole(excluded.encounters).in_doubt())
+        if lacks_links and UNKNOWN in visits and excluded.encounters:  # A lost visit may be part of a hidden stay.
+            found.add(Whole(excluded.encounters).by_lost_link())
         return found
 
     marks = graph.hidden_with(by_name, by_visit, lambda one: one.is_in_doubt)
@@ -284,8 +294,8 @@ def _mark_parts_of_lost(
     """
     firsts, present = [lineage.first(one.ref) for one in stored], {one.ref for one in stored}
     missing = excluded.records - {record_handle(one.batch_id, one.index) for one in firsts if one in present}
-    by_record = {Whole(records=missing, compartments=excluded.compartments).in_doubt()} if missing else set()
-    by_visit = {Whole(excluded.encounters).in_doubt()} if excluded.encounters else set()
+    by_record = {Whole(records=missing, compartments=excluded.compartments).by_lost_link()} if missing else set()
+    by_visit = {Whole(excluded.encounters).by_lost_link()} if excluded.encounters else set()
     for first, found in zip(firsts, marks, strict=True):
         if first not in present:  # Its first version, by which a restriction names it, is unknown.
             found.update(by_record)
@@ -303,7 +313,7 @@ def _shape_of(record: _Stored) -> _Shape:
 def _mark_possible_parts(shapes: Sequence[_Shape], marks: Sequence[set[Whole]]) -> None:
     """Mark as in doubt all that could be hidden with an excluded record, by links that cannot be decrypted."""
     doubts = {one: set[Whole]() for one in shapes}
-    waiting = {(shape, whole.in_doubt()) for shape, found in zip(shapes, marks, strict=True) for whole in found}
+    waiting = {(shape, whole.by_lost_link()) for shape, found in zip(shapes, marks, strict=True) for whole in found}
     while waiting:
         shape, whole = waiting.pop()
         for other, found in doubts.items():

@@ -60,13 +60,29 @@ class LostRecords:
     _noticed: dict[bytes, tuple[LostBatch, ...]] = field(default_factory=dict)
     """The losses that this process has met and not saved yet, by patient. A read must not depend on a write."""
 
+    @staticmethod
+    def without_service(tables: Tables, vault: Vault) -> "LostRecords":
+        """Return the losses for a command, which cannot count on a service to have compared a restored vault."""
+        return LostRecords(tables, vault, is_due=True)
+
+    async def may_lack_batch(self, ledger: LedgerClient, pid: bytes) -> bool:
+        """Return whether a chart may lack a batch with unerased records. Raises Unavailable too."""
+        if await self.is_in_doubt():
+            return True
+        await self.notice(ledger, pid)
+        return bool(await unerased(ledger, await trio.to_thread.run_sync(self.of, [pid])))
+
+    async def is_in_doubt(self) -> bool:
+        """Return whether any chart may lack batches, because a restore has yet to be compared with the chain."""
+        return self.is_due and await trio.to_thread.run_sync(self.is_restore_uncompared)
+
     async def notice(self, ledger: LedgerClient, pid: bytes, listed: Collection[bytes] = ()) -> None:
         """Note the committed batches that the index has for a chart and the store lacks. Those `listed` are there."""
-        for batch_id in await trio.to_thread.run_sync(self._unnoted, pid, listed):
-            if count := await _size_unless_erased(ledger, batch_id):
-                rows = [await ledger.current(state_keys.version(batch_id, index)) for index in range(count)]
-                batch = LostBatch(batch_id, count, _earlier(filter(None, rows)))
-                self._noticed[pid] = (*self._noticed.get(pid, ()), batch)
+        absent = await trio.to_thread.run_sync(self._unnoted, pid, listed)
+        for one in await unerased(ledger, await committed(ledger, absent)):
+            rows = [await ledger.current(state_keys.version(one.batch_id, index)) for index in range(one.count)]
+            batch = LostBatch(one.batch_id, one.count, _earlier(filter(None, rows)))
+            self._noticed[pid] = (*self._noticed.get(pid, ()), batch)
 
     def _unnoted(self, pid: bytes, listed: Collection[bytes]) -> list[bytes]:
         absent = {one for one in self.vault.index.entered_for(pid) if not (one in listed or self.vault.has_batch(one))}
@@ -148,28 +164,26 @@ class LostRecords:
                 yield batch_id
 
 
-async def may_lack_batch(ledger: LedgerClient, vault: Vault, lost: LostRecords | None, pid: bytes) -> bool:
-    """Return whether a chart may lack a batch with unerased records, even if no comparison has noted that yet.
-
-    A failover replica has no `lost`. Raises like `Vault.chart`, or Unavailable.
-    """
-    if lost is not None and lost.is_due and await trio.to_thread.run_sync(lost.is_restore_uncompared):
-        return True
-    noted = [] if lost is None else await trio.to_thread.run_sync(lost.of, [pid])
-    for batch_id in {*await trio.to_thread.run_sync(vault.absent_batches, pid), *(one.batch_id for one in noted)}:
-        if await _size_unless_erased(ledger, batch_id):
-            return True
-    return False
+async def committed(ledger: LedgerClient, batch_ids: Iterable[bytes]) -> list[LostBatch]:
+    """Return those of these absent batches that the chain lists, and that are therefore lost, without `superseded`."""
+    rows = [(one, await ledger.current(state_keys.batch(one))) for one in batch_ids]
+    return [
+        LostBatch(one, decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX).terms.n, ())
+        for one, data in rows
+        if data is not None
+    ]
 
 
-async def _size_unless_erased(ledger: LedgerClient, batch_id: bytes) -> int:
-    """Return the number of records in a batch, or 0 if it is not committed or all of them are erased."""
-    if (data := await ledger.current(state_keys.batch(batch_id))) is None:
-        return 0
-    count = decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX).terms.n
+async def unerased(ledger: LedgerClient, batches: Iterable[LostBatch]) -> list[LostBatch]:
+    """Return those of these batches that have a record which is not erased."""
+    found = [(one, await erased_of(ledger, one.batch_id)) for one in batches]
+    return [one for one, erased in found if not all(map(erased.has, range(one.count)))]
+
+
+async def erased_of(ledger: LedgerClient, batch_id: bytes) -> ErasedOf:
+    """Return which of a batch's records are erased."""
     data = await ledger.current(state_keys.erased(batch_id))
-    erased = NOTHING if data is None else decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
-    return 0 if all(map(erased.has, range(count))) else count
+    return NOTHING if data is None else decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def accepted_as_lost(home: Home) -> set[str]:

@@ -55,13 +55,16 @@ class RecordSafeguards:
         else:
             classes = RelatedClasses.at_custodian(custodian, pid)
         has_wholes = restricts_by_origin(consents)
-        lacks_links = await links.lacks_links(judge.ledger, pid, consents)
+        excluded, separated = Whole.excluded_by(consents), judge.hidden_by_separated(purpose)
+        lacks_links = bool(excluded or separated) and await links.lacks_links(judge.ledger, pid)
         find = partial(links.under, pid, consents, classes, lacks_links=lacks_links)
         wholes = await trio.to_thread.run_sync(find) if has_wholes else {}
-        tied, separated = frozenset[RecordRef](), judge.hidden_by_separated(purpose)
+        tied = frozenset[RecordRef]()
         for other, hidden in separated.items():
-            tied = tied.union(await trio.to_thread.run_sync(links.across, pid, other, hidden, custodian))
-        follows_links = bool(separated or (has_wholes and (Whole.excluded_by(consents) or denied_classes(consents))))
+            either_lacks = lacks_links or await links.lacks_links(judge.ledger, other)
+            across = partial(links.across, pid, other, hidden, custodian, lacks_links=either_lacks)
+            tied = tied.union(await trio.to_thread.run_sync(across))
+        follows_links = bool(separated or (has_wholes and (excluded or denied_classes(consents))))
         return RecordSafeguards(pid, classes, wholes, tied, follows_links)
 
     @property

@@ -165,8 +165,7 @@ class JudgedVault:
         """Return the wanted records. Raises Rejected, or like `OwnVault.fetch`."""
         records = await OwnVault(self.vault).fetch(access_id, salt, scope, wanted)
         cards = Cards(self.tables, lambda: self.ledger)
-        lost = LostRecords(self.tables, self.vault, is_due=True)  # No service may have compared a restored vault.
-        wholes = ChartWholes(self.vault, can_decrypt=True, lost=lost)
+        wholes = ChartWholes(self.vault, can_decrypt=True, lost=LostRecords.without_service(self.tables, self.vault))
         judge = ReleaseJudge(
             _left_to_validators, cards.ledger, cards, self.vault, wholes, self.custodian, lookup=self.lookup
         )

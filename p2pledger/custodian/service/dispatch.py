@@ -257,7 +257,15 @@ class CustodianDispatcher:
         self.record_ids = RecordIds(tables, vault, self._lists)
         misfiled = MisfiledRecords(vault, tables, custodian, self.record_ids, ledger)
         self._intake = RecordIntake(
-            ledger, vault, replicas, custodian, self._people, label_files, misfiled, wholes=self._lists.wholes
+            ledger,
+            vault,
+            replicas,
+            custodian,
+            self._people,
+            label_files,
+            misfiled,
+            wholes=self._lists.wholes,
+            lost=self.lost,
         )
         self.merged_labels = MergedLabels(tables, self._intake)
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)

@@ -38,6 +38,7 @@ from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.patients.enrolment_rows import EnrolmentRows
 from p2pledger.custodian.patients.index import PeopleTable, Person, identifiers_in
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.writes.intake_checks import check_new_documents, check_revised_document
 from p2pledger.custodian.writes.misfiled_records import MisfiledRecords
 from p2pledger.custodian.writes.next_versions import LostVersions, NextVersion, NextVersions
@@ -109,6 +110,7 @@ class RecordIntake:
     _facts: FactCache = field(default_factory=FactCache)
     wholes: ChartWholes | None = None
     """The service's cache of links, if it has one."""
+    lost: LostRecords | None = None
 
     async def take(self, request: TakeIn, created_by: bytes | None = None) -> TakenReply:
         """Ingest a request's records. `created_by` is the hash in `CreateRecords`.
@@ -316,7 +318,15 @@ class RecordIntake:
             raise Unavailable("there is no threshold key yet, so no reader could decrypt these records; try later")
         policy = await trio.to_thread.run_sync(self.labels.policy)
         context = await ingest_context(
-            ledger, self.vault, self.custodian, policy, patients, capsules, request.source, self.people.tables
+            ledger,
+            self.vault,
+            self.custodian,
+            policy,
+            patients,
+            capsules,
+            request.source,
+            self.people.tables,
+            self.lost,
         )
         return replace(context, merged=merged)
 

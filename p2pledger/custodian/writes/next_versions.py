@@ -189,9 +189,8 @@ class NextVersions:
         (manifest, entry), consents = held, self.context.consents[self.pid]
         earlier = manifest.ref(entry.index)
         if self._is_restricted:
-            wholes = self.wholes.under(
-                self.pid, consents, RelatedClasses.at_custodian(self.context.custodian, self.pid)
-            )
+            handles = RelatedClasses.at_custodian(self.context.custodian, self.pid)
+            wholes = self.wholes.under(self.pid, consents, handles, lacks_links=self.pid in self.context.lacking_links)
             keep_restrictions(stored, new, restrictions_on(held, self.context, wholes))
         is_repeat = is_same_content(stored, new) and not self.lost_after(earlier)
         return earlier, None if is_repeat else msgspec.json.encode(new)

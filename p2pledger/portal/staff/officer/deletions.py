@@ -12,6 +12,7 @@ from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now, mer
 from p2pledger.custodian.erasure.letters import ErasureLetters, erasure_of
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.commit import register_holders
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.health.records.erasure import Erasure
 from p2pledger.health.vocabulary import ErasureBasis
 from p2pledger.portal.staff.officer.charts import record_titles
@@ -136,7 +137,7 @@ class Deletions:
 
     def _decider(self) -> ErasureDecider:
         """Return a decider for use in a worker thread."""
-        ledger = self.employer.ledger()
+        ledger, lost = self.employer.ledger(), LostRecords.without_service(self.employer.tables, self.vault)
         return ErasureDecider(
             self.vault,
             self.plans,
@@ -144,4 +145,5 @@ class Deletions:
             lambda pid: trio.from_thread.run(ledger.erasures, pid),
             lambda pid: trio.from_thread.run(hidden_now, ledger, pid),
             lambda pid: trio.from_thread.run(merged_now, ledger, pid),
+            lambda pid: trio.from_thread.run(lost.may_lack_batch, ledger, pid),
         )

@@ -164,6 +164,26 @@ async def test_a_stand_in_applies_related_classes(
             await source.fetch(ticket.access_id, ticket.salt, ticket.scope, [batch.manifest.ref(entry.index)])
 
 
+async def test_a_stand_in_withholds_what_a_batch_that_it_never_got_may_hide(outage: Outage) -> None:
+    ward, batches = outage.ward, []
+    report = {"encounter": {"reference": "Encounter/old"}, "result": [{"reference": "Observation/result"}]}
+    for some in ({"Observation/result": {}, "Flag/falls": {}}, {"Encounter/old": {}, "DiagnosticReport/r": report}):
+        for name in filterfalse(outage.copies.has, ward.vault.wanted()):  # The last batch is not copied.
+            outage.copies.put(name, ward.vault.store.get(name))
+        named = [dict(zip(("resourceType", "id"), name.split("/"), strict=True)) | x for name, x in some.items()]
+        entries = [{"resource": one | {"subject": {"reference": "Patient/ann"}}} for one in named]
+        data = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+        batch = prepare_bundle(data, IngestContext(CUSTODIAN, capsules=ward.capsules), Patient(PID, PATIENT_BOX.public))
+        ward.vault.put_batch(batch.operation.batch_id, batch.sealed_manifest, batch.objects)
+        assert ward.chain.submit(BERG, batch.operation) == Code.OK
+        batches.append(batch.operation.batch_id)
+    excepted = PolicyException(encounters=(CUSTODIAN.handle(PID, "encounter", "Encounter/old"),))
+    ward.consent(ward.chart, consent_id=id16("all but one visit"), compartments=None, exceptions=(excepted,))
+    await outage.brief()
+    listed = [one for part in await outage.client.allowed(PHYSICIAN, PID, "TREAT") for one in part.records]
+    assert [one.resource_type for one in listed if one.ref.batch_id in batches] == ["Flag"]
+
+
 def test_a_class_that_the_chart_lacks_may_be_any_that_a_stand_in_cannot_identify() -> None:
     classes = RelatedClasses(lambda kind, name: {("class", "allergy"): b"allergy"}.get((kind, name)), [b"unknown"])
     assert {b"allergy", b"unknown"} < {*classes.of(SimpleNamespace(resource_type="Flag", labels=("N",))).classes}

@@ -1,13 +1,26 @@
 """A lost batch takes its links with it, so whatever they could have hidden is withheld until it is back."""
 
+import json
+from contextlib import contextmanager
+
 import pytest
 
+from p2pledger.custodian.ingest.context import ingest_context
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.ingest.pipeline import IngestRun
+from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.custodian.reads import lost_records
 from p2pledger.gateway.upstream.notices import IN_DOUBT
-from p2pledger.records.vault import Vault
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.wallet.keyring import Patient
+from tests.support.client.readers import CUSTODIAN, PATIENT_BOX
+from tests.support.health.world import PID
 from tests.unit.custodian.reads.test_lost_records import start_watcher
+from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.disclosure.test_upstream_consents import to
 from tests.unit.gateway.labels.test_belonging import OLD, TODAY, record, restrict, shown
+from tests.unit.gateway.labels.test_merged_labels import PIDS, take, under
+from tests.unit.gateway.labels.test_stay_copies import erase
 from tests.unit.gateway.vaults import vault_place
 
 pytestmark = pytest.mark.slow
@@ -36,6 +49,20 @@ async def fill(place, apart):
     await place.take(CHART[apart])
     (batch_id,) = {*vault.batches()} - others
     return batch_id
+
+
+@contextmanager
+def without(place, name):
+    """Take an object out of the vault's store for a while."""
+    store = place.hospital.ward.vault.store
+    data = store.get(name)
+    store.delete(name)
+    yield
+    store.put(name, data)
+
+
+def file_of(place, batch_id):
+    return place.hospital.ward.vault.manifest(batch_id).entries[0].object
 
 
 async def everything(place):
@@ -73,7 +100,7 @@ async def test_a_part_stays_hidden_after_a_restore_of_both_the_store_and_its_ind
         lost, batch_id = place.hospital.dispatcher.lost, await fill(place, "report")
         restrict(place, "DiagnosticReport/report")
         lost.vault.store.delete(batch_id)
-        monkeypatch.setattr(Vault, "absent_batches", lambda *_: [])
+        monkeypatch.setattr(lost_records.LostRecords, "_unnoted", lambda *_: [])
         lost.tables.put(lost_records.RESTORES, {b"the restore": b""})
         lost.is_due = True
         assert "histology" not in (await everything(place))[0]
@@ -88,3 +115,66 @@ async def test_a_loss_withholds_no_results_for_an_intact_hidden_record_that_can_
         restrict(place, "Flag/falls")
         place.hospital.ward.vault.store.delete(batch_id)
         assert await everything(place) == (CHART.keys() - {"falls", "weight"}, False)
+
+
+async def by_update(place, resource):
+    name = f"{resource['resourceType']}/{resource['id']}"
+    assert (await place.ask("PUT", name, resource, who="feed", scope="system/*.cu")).status_code == 200
+
+
+async def by_ingest(place, resource):
+    ward, ledger, ann = place.hospital.ward, place.hospital.ledger, Patient(PID, PATIENT_BOX.public)
+    (charts := Charts()).read_data(json.dumps(resource).encode(), "export")
+    tables = place.hospital.dispatcher.lost.tables
+    context = await ingest_context(
+        ledger, ward.vault, CUSTODIAN, LabellingPolicy(), [ann], ward.capsules, tables=tables
+    )
+    await IngestRun(charts, context, ward.vault).take(ledger, {"ann": ann})
+
+
+@pytest.mark.parametrize("write", [by_update, by_ingest])
+@pytest.mark.parametrize("loss", ["batch", "file"])
+async def test_an_update_keeps_the_links_that_a_repair_may_need(tmp_path, write, loss):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        batch_id = await fill(place, "report")
+        restrict(place, "Encounter/old")
+        before, _ = await everything(place)
+        with without(place, batch_id if loss == "batch" else file_of(place, batch_id)):
+            await write(place, record("Observation/panel", status="amended"))
+            await write(place, record("Observation/weight", encounter=TODAY, status="amended"))
+        assert (await everything(place))[0] == before
+
+
+async def test_an_erasure_keeps_a_link_that_a_repair_may_need(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        batch_id = await fill(place, "report")
+        restrict(place, "DiagnosticReport/report")
+        before, _ = await everything(place)
+        with without(place, batch_id):
+            with pytest.raises(InvalidInput, match=r"would show 1 record .* 'p2pledger vault repair' first"):
+                await erase(place, tmp_path, "panel")
+            await erase(place, tmp_path, "nuts")
+        assert (await everything(place))[0] == before - {"nuts"}
+
+
+@pytest.mark.parametrize("holder", ["ann", "twin"])
+@pytest.mark.parametrize("loss", ["batch", "file"])
+async def test_a_lost_link_uncovers_nothing_that_a_former_duplicate_hides(tmp_path, holder, loss):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        allergies = {"nuts", "bees", "latex", "iodine"}
+        vault, patients = place.hospital.ward.vault, place.hospital.dispatcher.patients
+        await admit(place, tmp_path, "twin", [under("twin", f"AllergyIntolerance/{one}") for one in allergies])
+        await take(place, "ann", under("ann", "Encounter/old"))
+        await patients.decide(*PIDS.values(), is_merged=True)
+        await take(place, "twin", under("twin", "Observation/result"))
+        others = {*vault.batches()}
+        report = under(holder, "DiagnosticReport/report", encounter=OLD, result=[to("Observation/result")])
+        await take(place, holder, report)
+        (batch_id,) = {*vault.batches()} - others
+        await patients.decide(*PIDS.values(), is_merged=False)
+        place.hospital.ward.chain.tick()
+        restrict(place, "Encounter/old")
+        with without(place, batch_id if loss == "batch" else file_of(place, batch_id)):
+            answer = await place.ask("GET", "Patient/twin/$everything")
+            assert shown(answer) == allergies and IN_DOUBT in answer.text

@@ -114,6 +114,7 @@ async def erase(vault: VaultPlace, folder: Path, name: str, remaining: int = 0) 
         lambda x: run(ledger.erasures, x),
         lambda x: run(hidden_now, ledger, x),
         lambda x: run(merged_now, ledger, x),
+        lambda x: run(vault.hospital.dispatcher.lost.may_lack_batch, ledger, x),
     )
     assert len(await trio.to_thread.run_sync(decider.remaining_copies, letter)) == remaining
     await trio.to_thread.run_sync(decider.accept, letter, (), None)
