@@ -5,7 +5,7 @@ cancelled tasks unwind, nothing more is sent or synced. `disk.py` decides what a
 """
 
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,7 +15,7 @@ import trio
 
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import BlockExecuted, EngineEvent, FromPeer, Now
-from p2pledger.engine.ports import LedgerStore, LedgerWrite, LetGo, PutBody, StateFlush, StateStore, Thin
+from p2pledger.engine.ports import LedgerStore, LedgerWrite, LetGo, PutBody, StagingStore, StateFlush, StateStore, Thin
 from p2pledger.engine.statesync.install import TARGET
 from p2pledger.home.home import Home
 from p2pledger.network.link import RECEIVE_BYTES
@@ -177,6 +177,12 @@ class Machine:
         self._reached["lines written"] += 1
         store_reports.report_lines(self._testimony.observer, self.index, store)
 
+    def stage(self, store: StagingStore, rows: Mapping[bytes, bytes | None]) -> None:
+        """Write to the node's staging store. The node may be killed afterwards."""
+        store.put(rows)
+        if self.hazards.kill_staging and self._chance.random() < self.hazards.kill_staging:
+            self.kill("during state sync")
+
     def about_to_say(self) -> None:
         """Randomly kill the node between two sends, if they follow the kind of write in `Hazards.aim`.
 
@@ -287,7 +293,8 @@ class Machine:
         ledger = _Watched(stores.ledger, apply=partial(self.apply, stores))
         flush, write_lines = partial(self.flush, stores.state), partial(self.write_lines, stores.state)
         state = _Watched(stores.state, flush=flush, write_lines=write_lines)
-        watched = replace(stores, ledger=cast(LedgerStore, ledger), state=cast(StateStore, state))
+        staging = cast(StagingStore, _Watched(stores.staging, put=partial(self.stage, stores.staging)))
+        watched = replace(stores, ledger=cast(LedgerStore, ledger), state=cast(StateStore, state), staging=staging)
         node = self.node = MemberNode(self.home, watched, self._surroundings)
         self._listen_in(node.driver)
         self._testimony.note(trio.current_time(), f"{self.name} starts at {stores.ledger.tip()}")

@@ -48,6 +48,8 @@ class Hazards:
     damaged_run: int = 1
     """How many neighbouring rows each such fault hits."""
     down_s: tuple[float, float] = (0.05, 2.0)
+    kill_staging: float = 0.0
+    """The probability of a kill after each write to the staging store, from which state sync must then resume."""
 
 
 CALM = Hazards()
@@ -116,6 +118,7 @@ def draw(seed: int, n: int, heights: int = HEIGHTS) -> tuple[Trouble, Parameters
         damages_log=0.3,
         damages_lines=chance.choice([0.0, 0.7]) if n > 1 else 0.0,
         down_s=(0.05, chance.choice([0.3, 2.0])),
+        kill_staging=0.3,
     )
     trouble = Trouble(
         lasts_s=chance.uniform(1.5, 4.0),
