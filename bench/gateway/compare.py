@@ -33,8 +33,8 @@ from bench.gateway.openings import SEARCHES, SMALL_SEARCH, open_chart, records_i
 from bench.gateway.programs import stop_in_order
 from bench.procfs import exact_cpu_s
 from bench.progress import ProgressDisplay
+from p2pledger.client.concurrency import gather
 from p2pledger.demo.r4_server import BASE
-from p2pledger.gateway.concurrency import gather
 from p2pledger.primitives.errors import Unavailable
 
 RELEASES = {"0.2.0": "16bba46", "0.3.0": "7b31eeec", "0.4.0": "fee70294"}

@@ -174,7 +174,14 @@ class Vault:
 
     def chart_version(self, pid: bytes) -> list[bytes]:
         """Return hashes that change whenever a patient's manifests do, without decrypting any. Raises like `chart`."""
-        return [sha256(self.sealed_manifest(one)) for one in self.index.batches_of(pid) if self.has_batch(one)]
+        hashes = []
+        for batch_id in self.index.batches_of(pid):
+            try:
+                hashes.append(sha256(self.sealed_manifest(batch_id)))
+            except Rejected as error:
+                if error.code is not Code.E_NOT_FOUND:
+                    raise
+        return hashes
 
     def _manifests(self, pid: bytes, batches: Sequence[bytes]) -> Iterator[Manifest]:
         for batch_id in batches:

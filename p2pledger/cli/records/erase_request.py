@@ -151,7 +151,7 @@ def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None)
 
 
 def _decider(connection: Connection) -> "ErasureDecider":
-    from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now, merged_now
+    from p2pledger.custodian.erasure.decision import ErasureDecider, awaits_repair_now, hidden_now, merged_now
     from p2pledger.custodian.erasure.versions import ErasurePlans
     from p2pledger.custodian.reads.lost_records import LostRecords
 
@@ -165,7 +165,7 @@ def _decider(connection: Connection) -> "ErasureDecider":
         partial(_all_erasures, connection),
         lambda pid: connection.ask(connection.organisation().account, lambda ledger: hidden_now(ledger, pid)),
         lambda pid: connection.ask(connection.organisation().account, lambda ledger: merged_now(ledger, pid)),
-        lambda pid: connection.ask(connection.organisation().account, lambda ledger: lost.may_lack_batch(ledger, pid)),
+        lambda pid: connection.ask(connection.organisation().account, partial(awaits_repair_now, lost=lost, pid=pid)),
     )
 
 

@@ -16,6 +16,7 @@ from p2pledger.custodian.erasure.files import DocumentFiles, files_needed
 from p2pledger.custodian.erasure.steps import EraseLetter, further_copies, indices_of, letters_of, parts_of
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
+from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.health.consent.denials import denials_of
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.erasure import EraseDecision, Erasure
@@ -37,6 +38,13 @@ async def hidden_now(ledger: LedgerClient, pid: bytes) -> Whole:
 async def merged_now(ledger: LedgerClient, pid: bytes) -> list[bytes]:
     """Return the identities that a patient is merged with."""
     return [one.pid for one in (await patient_status(ledger, pid)).merged]
+
+
+async def awaits_repair_now(ledger: LedgerClient, lost: LostRecords, pid: bytes) -> bool:
+    """Return whether a repair may yet bring a lost batch back to a patient's chart."""
+    is_awaited = await lost.awaits_repair(ledger, [pid])
+    await lost.save_noticed()  # The operator can only give up a loss that is in the database.
+    return is_awaited
 
 
 class _Affected(NamedTuple):
@@ -73,8 +81,8 @@ class ErasureDecider:
     """Returns what `hidden_now` does for a patient."""
     merged_with: Callable[[bytes], Sequence[bytes]]
     """Returns what `merged_now` does for a patient."""
-    lacks_links: Callable[[bytes], bool]
-    """Returns what `LostRecords.may_lack_batch` does for a patient."""
+    awaits_repair: Callable[[bytes], bool]
+    """Returns what `awaits_repair_now` does for a patient."""
 
     def refuse(self, erase_id: bytes, basis: ErasureBasis | None, reason: bytes | None = None) -> None:
         """Keep all the records."""
@@ -180,13 +188,18 @@ class ErasureDecider:
         if not (hidden := self.hidden_of(pid)):
             return
         going, links = self._decided(pid, [*self.vault.chart(pid)]), ChartWholes(self.vault, can_decrypt=True)
-        lacks_links = self.lacks_links(pid)
-        if found := links.uncovered_without(pid, hidden, {*going, *leaving}, lacks_links=lacks_links):
+        if self.awaits_repair(pid) and (withheld := links.of(pid, hidden, lacks_links=True).keys() & leaving):
+            raise InvalidInput(
+                "nothing was decided, because the patient's chart may lack a batch, whose links would show whether "
+                "this erasure uncovers records that she hides. Run 'p2pledger vault repair --restore', or "
+                "'p2pledger member losses --accept' if the batch is lost for good, or keep these records: "
+                + ", ".join(sorted(map(str, withheld)))
+            )
+        if found := links.uncovered_without(pid, hidden, {*going, *leaving}):
             raise InvalidInput(
                 f"nothing was decided, because this erasure would show {counted(len(found), 'record')} that the "
                 "patient hides with a visit or record which is to be erased. Have her hide them as single records or "
-                "lift her restriction, erase them first, or keep the records that list them"
-                + (". Her chart may lack a batch, so run 'p2pledger vault repair' first: " if lacks_links else ": ")
+                "lift her restriction, erase them first, or keep the records that list them: "
                 + ", ".join(map(str, found))
             )
 

@@ -9,6 +9,7 @@ import trio
 from cachetools import LRUCache
 from msgspec import structs
 
+from p2pledger.client.concurrency import gather
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.consents.cards import Cards
 from p2pledger.custodian.reads.access_preview import NOT_AFTER_MS, AccessPreview
@@ -17,7 +18,14 @@ from p2pledger.custodian.reads.chart_priorities import PRIORITY_CLASSES, ChartPr
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.reads.coverage import CoverageQuery
 from p2pledger.custodian.reads.list_progress import ListProgress
-from p2pledger.custodian.reads.lost_records import LostBatch, LostRecords, committed, erased_of, unerased
+from p2pledger.custodian.reads.lost_records import (
+    CONCURRENT_LOOKUPS,
+    LostBatch,
+    LostRecords,
+    committed,
+    erased_of,
+    unerased,
+)
 from p2pledger.custodian.reads.reader_judge import ReaderJudge
 from p2pledger.custodian.reads.record_safeguards import RecordSafeguards
 from p2pledger.health import state_keys
@@ -32,7 +40,7 @@ from p2pledger.health.records.erasure import ErasedOf
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.essentials import essentials_id
@@ -41,7 +49,6 @@ from p2pledger.records.request_search import RecordGroup, RequestTerms, RequestV
 from p2pledger.records.staff_access import unknown_record
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage, last_versions
-from p2pledger.records.wholes import Whole
 from p2pledger.records.wire.custodian_wire import (
     DOUBT_MARK,
     LOSS_MARK,
@@ -67,7 +74,6 @@ LISTS_MAX = 4
 """How many charts are listed concurrently. Other requests wait."""
 COMMITTED_MAX = 100_000
 """The size of the cache of ids of record batches that are known to be on the chain."""
-_CONCURRENT_LOOKUPS = 64
 _LISTED_MAX = 400_000
 _Listing: TypeAlias = ListAllowed | ListPage | ListVersions | ListDoubts
 _HALF = 16
@@ -258,13 +264,12 @@ class ChartLists:
         every = (one for each in (*identities, *(rule.held for rule in judge.separated)) for one in each.consents)
         # A consent loses its labels when the proxy who signed it becomes limited.
         consents = [(one.terms.consent_id, one.is_in_force(setting.time_ms), one.terms.labels) for one in every]
-        is_linked = bool(judge.separated or Whole.excluded_by(with_exclusions(held)))
-        linked = [pid, *(one.held.pid for one in judge.separated)] if is_linked else []
-        incomplete = [await self.wholes.lacks_links(ledger, one) for one in linked]  # First, as it may note a loss.
+        # Only noted losses count. A list from before a loss hides all that it must, and a fetch notes the loss.
+        lost_by_separated = await self._lost_batches([one.held.pid for one in judge.separated]) if separated else []
         reader, lost = judge.who.reader, await self._lost_batches([one.pid for one in identities])
         facts = (
             [one.batch_id for one in lost],
-            incomplete,
+            [one.batch_id for one in lost_by_separated],
             sorted(withheld),
             separated,
             await ledger.erasures(pid),
@@ -288,14 +293,7 @@ class ChartLists:
 
     async def awaits_repair(self, pids: Collection[bytes]) -> bool:
         """Return whether a repair may yet bring records back to these charts. Raises Unavailable or StoreError."""
-        if self._lost is None:
-            return False
-        for pid in pids:
-            await self._lost.notice(self._ledger(), pid)
-        lost = [one.batch_id for one in await self._lost_batches(pids)]
-        if lost and await trio.to_thread.run_sync(self._lost.awaited, lost):
-            return True
-        return await self._mark([]) == DOUBT_MARK
+        return self._lost is not None and await self._lost.awaits_repair(self._ledger(), pids)
 
     async def _empty_stamp(self, judge: ReaderJudge, request: ListAllowed, terms: bytes) -> bytes:
         """Return the stamp of an empty list. Another member's gateway needs it to tell a loss from a refusal."""
@@ -479,22 +477,12 @@ class ChartLists:
     async def _committed_batches(self, kept: Sequence[Manifest]) -> tuple[list[Manifest], dict[bytes, ErasedOf]]:
         """Return the batches that are committed on the chain, and the erased records of each."""
         erased: dict[bytes, ErasedOf] = {}
-        failures: list[P2PLedgerError] = []
 
         async def look(batch_id: bytes) -> None:
-            async with limit:
-                try:
-                    if not failures and await self._is_committed(batch_id):
-                        erased[batch_id] = await erased_of(self._ledger(), batch_id)
-                except P2PLedgerError as error:
-                    failures.append(error)
+            if await self._is_committed(batch_id):
+                erased[batch_id] = await erased_of(self._ledger(), batch_id)
 
-        limit = trio.Semaphore(_CONCURRENT_LOOKUPS)
-        async with trio.open_nursery() as nursery:
-            for manifest in kept:
-                nursery.start_soon(look, manifest.batch_id)
-        if failures:
-            raise failures[0]
+        await gather([partial(look, one.batch_id) for one in kept], CONCURRENT_LOOKUPS)
         return [manifest for manifest in kept if manifest.batch_id in erased], erased
 
     async def _is_committed(self, batch_id: bytes) -> bool:

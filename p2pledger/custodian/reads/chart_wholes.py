@@ -102,13 +102,11 @@ class ChartWholes:
         find = partial(self._follow_across, pid, other, excluded, custodian, lacks_links)
         return self._cached((pid, other), [pid, other], (excluded, lacks_links), find).keys()
 
-    def uncovered_without(
-        self, pid: bytes, excluded: Whole, gone: Collection[RecordRef], *, lacks_links: bool
-    ) -> list[RecordRef]:
+    def uncovered_without(self, pid: bytes, excluded: Whole, gone: Collection[RecordRef]) -> list[RecordRef]:
         """Return the latest versions of the records that are excluded only by way of those that are `gone`."""
-        manifests, found = [*self._vault.chart(pid)], self.of(pid, excluded, lacks_links=lacks_links)
+        manifests, found = [*self._vault.chart(pid)], self.of(pid, excluded)
         lineage = Lineage(manifests)
-        # A repair may show that some of them are excluded, and with them their parts.
+        # The repair of a damaged file may show that some of them are excluded, and with them their parts.
         firsts = (lineage.first(ref) for ref in gone if any(one.is_by_loss for one in found.get(ref, ())))
         doubted = {record_handle(one.batch_id, one.index) for one in firsts}
         excluded = structs.replace(excluded, records=excluded.records | doubted)
@@ -242,7 +240,11 @@ def _covers(after: Collection[Whole], before: Collection[Whole]) -> bool:
     def handles(wholes: Collection[Whole]) -> set[bytes]:
         return {x for one in wholes for x in (*one.encounters, *one.records, *one.compartments)}
 
-    return handles(before) <= handles(after) or any(one.records and not one.is_in_doubt for one in after)
+    def lasting(wholes: Collection[Whole]) -> set[bytes]:
+        return handles([one for one in wholes if not one.is_by_loss])  # That doubt ends with the repair.
+
+    is_kept = handles(before) <= handles(after) and lasting(before) <= lasting(after)
+    return is_kept or any(one.records and not one.is_in_doubt for one in after)
 
 
 def _handles_in(manifests: Sequence[Manifest]) -> dict[str, bytes]:

@@ -9,10 +9,12 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 
 import trio
 
+from p2pledger.client.concurrency import gather
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.health import state_keys
@@ -36,6 +38,8 @@ _ROWS_AT_ONCE = 1_000_000
 
 It is large, because opening the state reads the node's whole write buffer.
 """
+CONCURRENT_LOOKUPS = 64
+"""How many state values one request asks the node for at a time."""
 _OpenState = Callable[[], AbstractContextManager[StateView]]
 
 
@@ -72,6 +76,13 @@ class LostRecords:
         await self.notice(ledger, pid)
         return bool(await unerased(ledger, await trio.to_thread.run_sync(self.of, [pid])))
 
+    async def awaits_repair(self, ledger: LedgerClient, pids: Collection[bytes]) -> bool:
+        """Return whether a repair may yet bring records back to these charts. Raises Unavailable too."""
+        for pid in pids:
+            await self.notice(ledger, pid)
+        lost = [one.batch_id for one in await unerased(ledger, await trio.to_thread.run_sync(self.of, pids))]
+        return bool(lost and await trio.to_thread.run_sync(self.awaited, lost)) or await self.is_in_doubt()
+
     async def is_in_doubt(self) -> bool:
         """Return whether any chart may lack batches, because a restore has yet to be compared with the chain."""
         return self.is_due and await trio.to_thread.run_sync(self.is_restore_uncompared)
@@ -80,7 +91,8 @@ class LostRecords:
         """Note the committed batches that the index has for a chart and the store lacks. Those `listed` are there."""
         absent = await trio.to_thread.run_sync(self._unnoted, pid, listed)
         for one in await unerased(ledger, await committed(ledger, absent)):
-            rows = [await ledger.current(state_keys.version(one.batch_id, index)) for index in range(one.count)]
+            keys = (state_keys.version(one.batch_id, index) for index in range(one.count))
+            rows = await gather([partial(ledger.current, key) for key in keys], CONCURRENT_LOOKUPS)
             batch = LostBatch(one.batch_id, one.count, _earlier(filter(None, rows)))
             self._noticed[pid] = (*self._noticed.get(pid, ()), batch)
 

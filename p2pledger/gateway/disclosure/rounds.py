@@ -12,7 +12,7 @@ from typing import TypeAlias, TypeVar
 
 import trio
 
-from p2pledger.gateway.concurrency import gather
+from p2pledger.client.concurrency import gather
 from p2pledger.gateway.disclosure.submissions import AccessSubmission
 
 T = TypeVar("T")

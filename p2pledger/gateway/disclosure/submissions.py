@@ -15,10 +15,10 @@ from weakref import WeakValueDictionary
 import trio
 
 from p2pledger.client.bulk import UnprovenResult
+from p2pledger.client.concurrency import gather
 from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.links import Node
 from p2pledger.client.nonces import LANES
-from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure.nonces import NONCE_SPAN, ReaderNonces
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import Nonce

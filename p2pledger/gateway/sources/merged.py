@@ -13,7 +13,7 @@ from functools import partial
 
 import trio
 
-from p2pledger.gateway.concurrency import gather
+from p2pledger.client.concurrency import gather
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.break_glass import refusal_as_warning
 from p2pledger.gateway.disclosure.gate import Page

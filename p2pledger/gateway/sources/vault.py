@@ -931,13 +931,13 @@ def _fault_for(missing: Mapping[str, str]) -> Fault:
 
 
 async def _with_retry(read: Callable[[], Awaitable[T]]) -> T:
-    """Run a read, and retry it once if a record was superseded meanwhile or its vault stopped answering."""
+    """Run a read, and retry it once if a record was superseded or withheld meanwhile, or its vault went silent."""
     try:
         return await read()
     except VaultUnreachable:
         pass
     except Rejected as error:
-        if error.code is not Code.E_SUPERSEDED:
+        if error.code not in (Code.E_SUPERSEDED, Code.E_OBJECTION):
             raise
     try:
         return await read()

@@ -20,8 +20,8 @@ from urllib.parse import quote, unquote
 
 import trio
 
+from p2pledger.client.concurrency import gather
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.gateway.concurrency import gather
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_STORE, NOT_FOUND
 from p2pledger.gateway.precheck.requester import Requester

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from p2pledger.gateway.concurrency import gather
+from p2pledger.client.concurrency import gather
 from p2pledger.gateway.search.definitions import patient_filter
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.health.fhir.spans import ExtractedResource

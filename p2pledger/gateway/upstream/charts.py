@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from p2pledger.gateway.concurrency import gather
+from p2pledger.client.concurrency import gather
 from p2pledger.gateway.errors import NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Parameters, Result

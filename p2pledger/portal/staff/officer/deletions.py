@@ -8,7 +8,7 @@ from functools import partial
 import trio
 from msgspec import Struct
 
-from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now, merged_now
+from p2pledger.custodian.erasure.decision import ErasureDecider, awaits_repair_now, hidden_now, merged_now
 from p2pledger.custodian.erasure.letters import ErasureLetters, erasure_of
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.commit import register_holders
@@ -145,5 +145,5 @@ class Deletions:
             lambda pid: trio.from_thread.run(ledger.erasures, pid),
             lambda pid: trio.from_thread.run(hidden_now, ledger, pid),
             lambda pid: trio.from_thread.run(merged_now, ledger, pid),
-            lambda pid: trio.from_thread.run(lost.may_lack_batch, ledger, pid),
+            lambda pid: trio.from_thread.run(awaits_repair_now, ledger, lost, pid),
         )

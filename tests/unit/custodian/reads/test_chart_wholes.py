@@ -2,6 +2,7 @@
 
 import json
 from contextlib import contextmanager
+from unittest.mock import Mock
 
 import pytest
 
@@ -88,11 +89,33 @@ async def test_an_intact_part_stays_hidden_while_its_link_is_lost(tmp_path, excl
         assert part not in before[0]
 
         store.delete(batch_id)
+        await place.take(record("Flag/new"))  # Otherwise the reader keeps the list from before the loss.
+        before[0].add("new")
         found, is_warned = await everything(place)
         assert {"nuts", "today"} <= found <= before[0] and is_warned
 
         store.put(batch_id, manifest)
         assert await everything(place) == before
+
+
+async def test_a_reader_whose_list_is_older_than_a_loss_is_warned_and_not_refused(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        batch_id = await fill(place, "report")
+        await place.take(record("Observation/without-visit"))
+        restrict(place, "Encounter/old")
+        assert shown(await place.ask("GET", "Flag?patient=ann")) == {"falls"}
+        place.hospital.ward.vault.store.delete(batch_id)
+        answer = await place.ask("GET", "Observation?patient=ann")
+        assert shown(answer) == {"weight"} and IN_DOUBT in answer.text
+
+
+async def test_a_hidden_visit_costs_a_repeated_read_no_request_to_the_store(tmp_path, monkeypatch):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await fill(place, "report")
+        restrict(place, "Encounter/old")
+        before, vault = await everything(place), place.hospital.ward.vault
+        monkeypatch.setattr(vault, "store", Mock(wraps=vault.store))
+        assert await everything(place) == before and not vault.store.mock_calls
 
 
 async def test_a_part_stays_hidden_after_a_restore_of_both_the_store_and_its_index(tmp_path, monkeypatch):
@@ -146,16 +169,38 @@ async def test_an_update_keeps_the_links_that_a_repair_may_need(tmp_path, write,
         assert (await everything(place))[0] == before
 
 
-async def test_an_erasure_keeps_a_link_that_a_repair_may_need(tmp_path):
+@pytest.mark.parametrize(
+    ("excluded", "loss", "lost", "erased"),
+    [
+        ("DiagnosticReport/report", "batch", "report", "panel"),
+        ("DiagnosticReport/report", "batch", "panel", "report"),
+        ("DiagnosticReport/report", "file", "report", "panel"),
+        ("Encounter/old", "batch", "histology", "panel"),
+        ("Encounter/old", "file", "panel", "report"),
+    ],
+)
+async def test_an_erasure_keeps_a_link_that_a_repair_may_need(tmp_path, excluded, loss, lost, erased):
     async with vault_place(tmp_path, 4, sample=False) as place:
-        batch_id = await fill(place, "report")
-        restrict(place, "DiagnosticReport/report")
+        batch_id = await fill(place, lost)
+        restrict(place, excluded)
         before, _ = await everything(place)
-        with without(place, batch_id):
-            with pytest.raises(InvalidInput, match=r"would show 1 record .* 'p2pledger vault repair' first"):
-                await erase(place, tmp_path, "panel")
+        with without(place, batch_id if loss == "batch" else file_of(place, batch_id)):
+            with pytest.raises(InvalidInput, match="vault repair --restore" if loss == "batch" else "would show"):
+                await erase(place, tmp_path, erased)
             await erase(place, tmp_path, "nuts")
         assert (await everything(place))[0] == before - {"nuts"}
+
+
+async def test_a_batch_that_was_given_up_holds_up_no_erasure(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        lost, batch_id = place.hospital.dispatcher.lost, await fill(place, "panel")
+        restrict(place, "DiagnosticReport/report")
+        lost.vault.store.delete(batch_id)
+        with pytest.raises(InvalidInput, match="member losses --accept"):
+            await erase(place, tmp_path, "report")
+        lost_records.share_accepted(lost.tables, {batch_id.hex()})
+        await erase(place, tmp_path, "report")
+        assert "histology" not in (await everything(place))[0]
 
 
 @pytest.mark.parametrize("holder", ["ann", "twin"])

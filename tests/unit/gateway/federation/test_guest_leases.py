@@ -8,7 +8,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from p2pledger.gateway.concurrency import gather
+from p2pledger.client.concurrency import gather
 from p2pledger.gateway.federation import exchange
 from p2pledger.gateway.federation.guest_pages import GuestPages
 from p2pledger.gateway.operations import member_requests

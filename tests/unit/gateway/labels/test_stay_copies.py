@@ -11,7 +11,7 @@ import pytest
 import trio
 from msgspec import structs
 
-from p2pledger.custodian.erasure.decision import ErasureDecider, hidden_now, merged_now
+from p2pledger.custodian.erasure.decision import ErasureDecider, awaits_repair_now, hidden_now, merged_now
 from p2pledger.custodian.erasure.steps import EraseLetter, erase_in_vault, make_order
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
@@ -114,7 +114,7 @@ async def erase(vault: VaultPlace, folder: Path, name: str, remaining: int = 0) 
         lambda x: run(ledger.erasures, x),
         lambda x: run(hidden_now, ledger, x),
         lambda x: run(merged_now, ledger, x),
-        lambda x: run(vault.hospital.dispatcher.lost.may_lack_batch, ledger, x),
+        lambda x: run(awaits_repair_now, ledger, vault.hospital.dispatcher.lost, x),
     )
     assert len(await trio.to_thread.run_sync(decider.remaining_copies, letter)) == remaining
     await trio.to_thread.run_sync(decider.accept, letter, (), None)
