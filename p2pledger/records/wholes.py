@@ -72,6 +72,13 @@ class Whole(Value, frozen=True):
         return self.is_by_loss or not self.is_in_doubt
 
 
+OF_FORMER_DUPLICATE = Whole(records=frozenset([b""]))
+"""Stands for what a former duplicate hides, when a record that belongs to it is updated.
+
+The update keeps the record's links. It may name another visit, which settles whose record it is.
+"""
+
+
 def denied_scopes(consents: Iterable[Consent]) -> list[ConsentGrant | PolicyException]:
     """Return the parts of a chart that consents deny to any reader. They are given as for `Whole.excluded_by`."""
     scopes = list[ConsentGrant | PolicyException]()

@@ -27,6 +27,7 @@ from p2pledger.records.manifest import Manifest
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
 from p2pledger.records.wholes import Whole
+from p2pledger.wallet.keyring import Custodian
 
 
 async def hidden_now(ledger: LedgerClient, pid: bytes) -> Whole:
@@ -83,6 +84,9 @@ class ErasureDecider:
     """Returns what `merged_now` does for a patient."""
     awaits_repair: Callable[[bytes], bool]
     """Returns what `awaits_repair_now` does for a patient."""
+    separated_from: Callable[[bytes], Sequence[bytes]]
+    """Returns a patient's `former_duplicates`."""
+    custodian: Custodian
 
     def refuse(self, erase_id: bytes, basis: ErasureBasis | None, reason: bytes | None = None) -> None:
         """Keep all the records."""
@@ -185,23 +189,45 @@ class ErasureDecider:
 
     def _require_nothing_uncovered(self, pid: bytes, leaving: Collection[RecordRef]) -> None:
         """Refuse to erase the only link by which her restriction covers a record. No trace of that link may remain."""
-        if not (hidden := self.hidden_of(pid)):
+        former = self.separated_from(pid)
+        hiding = {one: hidden for one in (pid, *former) if (hidden := self.hidden_of(one))}
+        if not hiding:
             return
-        going, links = self._decided(pid, [*self.vault.chart(pid)]), ChartWholes(self.vault, can_decrypt=True)
-        if self.awaits_repair(pid) and (withheld := links.of(pid, hidden, lacks_links=True).keys() & leaving):
+        links, hidden = ChartWholes(self.vault, can_decrypt=True), hiding.get(pid, Whole())
+        if any(map(self.awaits_repair, (pid, *former))) and (
+            withheld := self._withheld(links, pid, hiding) & {*leaving}
+        ):
             raise InvalidInput(
                 "nothing was decided, because the patient's chart may lack a batch, whose links would show whether "
                 "this erasure uncovers records that she hides. Run 'p2pledger vault repair --restore', or "
                 "'p2pledger member losses --accept' if the batch is lost for good, or keep these records: "
                 + ", ".join(sorted(map(str, withheld)))
             )
-        if found := links.uncovered_without(pid, hidden, {*going, *leaving}):
+        gone = {*leaving}.union(*(self._decided(one, [*self.vault.chart(one)]) for one in (pid, *former)))
+        if hidden and (found := links.uncovered_without(pid, hidden, gone)):
             raise InvalidInput(
                 f"nothing was decided, because this erasure would show {counted(len(found), 'record')} that the "
                 "patient hides with a visit or record which is to be erased. Have her hide them as single records or "
                 "lift her restriction, erase them first, or keep the records that list them: "
                 + ", ".join(map(str, found))
             )
+        pairs = [(one, hider) for other in former for one, hider in ((pid, other), (other, pid)) if hider in hiding]
+        if found := [x for one in pairs for x in links.uncovered_across(*one, hiding[one[1]], self.custodian, gone)]:
+            raise InvalidInput(
+                f"nothing was decided, because this erasure would show {counted(len(found), 'record')} that one of two "
+                "charts, which were once merged, hides in the other. Erase them first, keep the records that list "
+                "them, or ask that patient to lift her restriction: " + ", ".join(map(str, found))
+            )
+
+    def _withheld(self, links: ChartWholes, pid: bytes, hiding: Mapping[bytes, Whole]) -> set[RecordRef]:
+        """Return the records of a chart that are hidden or withheld while a batch is lost."""
+        found = set[RecordRef]()
+        for one, hidden in hiding.items():
+            if one == pid:
+                found.update(links.of(pid, hidden, lacks_links=True))
+            else:
+                found.update(links.across(pid, one, hidden, self.custodian, lacks_links=True))
+        return found
 
     def _request_and_accept(self, letter: EraseLetter) -> list[Record]:
         parts = parts_of(letter.refs, self.batch_size)

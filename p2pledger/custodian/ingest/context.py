@@ -12,6 +12,7 @@ from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_rec
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
 from p2pledger.custodian.patients.reviews import ReviewRows
+from p2pledger.custodian.reads.duplicates import former_duplicates
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.consent.contracts import Consent
@@ -50,7 +51,8 @@ async def ingest_context(
     consents = {pid: own for pid, (own, _) in found.items()}
     if lost is None and tables is not None:
         lost = LostRecords.without_service(tables, vault)
-    excluding = [pid for pid, held in consents.items() if Whole.excluded_by(held)]
+    separated = {} if tables is None else await _hidden_by_separated(ledger, tables, pids)
+    linked = {pid for pid, held in consents.items() if Whole.excluded_by(held)}.union(separated, *separated.values())
     return IngestContext(
         custodian,
         capsules=capsules,
@@ -64,7 +66,8 @@ async def ingest_context(
         excluded_months={pid: excluded_months(held) for pid, held in consents.items()},
         consents=consents,
         merged_consents={pid: merged for pid, (_, merged) in found.items()},
-        lacking_links=() if lost is None else {pid for pid in excluding if await lost.may_lack_batch(ledger, pid)},
+        hidden_by_separated=separated,
+        lacking_links=() if lost is None else {pid for pid in sorted(linked) if await lost.may_lack_batch(ledger, pid)},
     )
 
 
@@ -79,6 +82,18 @@ def _unconfirmed_duplicates(tables: Tables, pids: Sequence[bytes]) -> dict[bytes
     """Return, by pid, the identities whose restrictions bind a chart by the database's word. This call blocks."""
     with tables.reading() as rows:
         return {pid: ReviewRows(rows).all_binding(pid) for pid in pids}
+
+
+async def _hidden_by_separated(
+    ledger: LedgerClient, tables: Tables, pids: Sequence[bytes]
+) -> dict[bytes, dict[bytes, Whole]]:
+    former = await trio.to_thread.run_sync(lambda: {pid: former_duplicates(tables, pid) for pid in pids})
+    found = dict[bytes, dict[bytes, Whole]]()
+    for pid, others in former.items():
+        for other in others:
+            if hidden := Whole.excluded_by(await excluding_consents(ledger, other)):
+                found.setdefault(pid, {})[other] = hidden
+    return found
 
 
 async def _own_and_merged_consents(ledger: LedgerClient, pid: bytes) -> tuple[list[Consent], list[Consent]]:

@@ -31,7 +31,17 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import ManifestEntry, encounter_name
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import last_versions
-from p2pledger.records.wholes import restricted, restricts_by_origin
+from p2pledger.records.wholes import OF_FORMER_DUPLICATE, restricted
+
+
+def wholes_to_keep(links: ChartWholes, context: IngestContext, pid: bytes) -> Wholes:
+    """Return what a chart's records belong to, out of all that the patient or a former duplicate excludes."""
+    handles, lacking = RelatedClasses.at_custodian(context.custodian, pid), context.lacking_links
+    found = {**links.under(pid, context.consents.get(pid, ()), handles, lacks_links=pid in lacking)}
+    for other, hidden in context.hidden_by_separated.get(pid, {}).items():
+        for ref in links.across(pid, other, hidden, context.custodian, lacks_links=pid in lacking or other in lacking):
+            found[ref] = found.get(ref, frozenset()) | {OF_FORMER_DUPLICATE}
+    return found
 
 
 def restrictions_on(held: Stored, context: IngestContext, wholes: Wholes, kept: Collection[str] = ()) -> Restricted:
@@ -65,14 +75,12 @@ class Corrections:
 
     def protected(self, items: Sequence[ExtractedResource], origins: OriginResolver) -> Sequence[ExtractedResource]:
         """Return the records as they are to be stored, and tell `origins` of the changed ones."""
-        consents = self.context.consents.get(self.pid, ())
-        is_restricted = restricts_by_origin(self.context.binding_consents(self.pid))
+        is_restricted = self.context.is_restricted(self.pid)
         if not is_restricted and not self.comparison.has_sensitive_visits and not self.context.merged.get(self.pid):
             return items
-        handles, changed = RelatedClasses.at_custodian(self.context.custodian, self.pid), dict[int, ExtractedResource]()
+        changed = dict[int, ExtractedResource]()
         # These decrypt the chart, so they wait for the first record that needs them.
-        links, lacks_links = ChartWholes(self.vault, can_decrypt=True), self.pid in self.context.lacking_links
-        wholes = cache(partial(links.under, self.pid, consents, handles, lacks_links=lacks_links))
+        wholes = cache(partial(wholes_to_keep, ChartWholes(self.vault, can_decrypt=True), self.context, self.pid))
         visits = cache(self._visits)
         for place, item in enumerate(items):
             for held in self.comparison.corrected_by(item) if is_restricted else ():

@@ -70,6 +70,7 @@ from p2pledger.records.manifest import (
 )
 from p2pledger.records.multi_month import excluded_from, marks
 from p2pledger.records.vault import Progress, silent
+from p2pledger.records.wholes import Whole, restricts_by_origin
 from p2pledger.wallet.keyring import Custodian, Patient
 
 _BUNDLE_SCHEMA, _NDJSON_SCHEMA, _OTHER_SCHEMA = 1, 2, 255
@@ -166,6 +167,8 @@ class IngestContext:
     """By pid, the consents of the identities that she is merged with, or whose restrictions she inherits."""
     merged: Mapping[bytes, Sequence[bytes]] = field(default_factory=dict)
     """By pid, the other identities whose records count as part of the chart when labels are inherited."""
+    hidden_by_separated: Mapping[bytes, Mapping[bytes, Whole]] = field(default_factory=dict)
+    """By pid, her former duplicates who exclude visits or records, with what they exclude."""
     lacking_links: Collection[bytes] = ()
     """The pids whose charts may lack a batch that ties records to an excluded visit or record."""
 
@@ -178,6 +181,10 @@ class IngestContext:
     def binding_consents(self, pid: bytes) -> list[Consent]:
         """Return the consents whose restrictions hold for a chart: its own, and those of merged identities."""
         return [*self.consents.get(pid, ()), *self.merged_consents.get(pid, ())]
+
+    def is_restricted(self, pid: bytes) -> bool:
+        """Return whether an update could take a record of this chart out of a restriction."""
+        return bool(self.hidden_by_separated.get(pid)) or restricts_by_origin(self.binding_consents(pid))
 
     def as_stored(self, judged: LabellingResult) -> LabellingResult:
         """Return the result with its `labels` in the form that the chain's protocol version has."""

@@ -5,7 +5,7 @@ Nothing is opened for a patient who has excluded no visit, no record and no clas
 """
 
 import threading
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import NamedTuple
@@ -99,7 +99,7 @@ class ChartWholes:
         self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None, *, lacks_links: bool
     ) -> Collection[RecordRef]:
         """Return a chart's records that belong to what a former duplicate has excluded, or that a lost link may add."""
-        find = partial(self._follow_across, pid, other, excluded, custodian, lacks_links)
+        find = partial(self._follow_across, pid, other, excluded, custodian, lacks_links=lacks_links)
         return self._cached((pid, other), [pid, other], (excluded, lacks_links), find).keys()
 
     def uncovered_without(self, pid: bytes, excluded: Whole, gone: Collection[RecordRef]) -> list[RecordRef]:
@@ -111,11 +111,20 @@ class ChartWholes:
         doubted = {record_handle(one.batch_id, one.index) for one in firsts}
         excluded = structs.replace(excluded, records=excluded.records | doubted)
         before = self.of(pid, excluded)
-        left = [one.without([x.index for x in one.entries if one.ref(x.index) in gone]) for one in manifests]
+        left = _without(manifests, gone)
         stored = [one for manifest in left for one in self._stored(manifest)]
         after = _wholes(stored, Lineage(left), _handles_in(left), excluded)
         remaining = (one.ref for one in stored if one.ref in before and lineage.later(one.ref) is None)
         return [ref for ref in remaining if not _covers(after.get(ref, ()), before[ref])]
+
+    def uncovered_across(
+        self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian, gone: Collection[RecordRef]
+    ) -> list[RecordRef]:
+        """Return the latest versions that `across` finds only by way of records that are `gone`, in either chart."""
+        before = self.across(pid, other, excluded, custodian, lacks_links=False)
+        after, _ = self._follow_across(pid, other, excluded, custodian, gone=gone)
+        lineage = Lineage(self._vault.chart(pid))
+        return [ref for ref in before if ref not in after and ref not in gone and lineage.later(ref) is None]
 
     def _cached(
         self, key: Hashable, pids: Sequence[bytes], asked: object, find: Callable[[], tuple[Wholes, Sequence[_Stored]]]
@@ -141,9 +150,16 @@ class ChartWholes:
         return _wholes(stored, Lineage(manifests), _handles_in(manifests), excluded, lacks_links=lacks_links), stored
 
     def _follow_across(
-        self, pid: bytes, other: bytes, excluded: Whole, custodian: Custodian | None, lacks_links: bool
+        self,
+        pid: bytes,
+        other: bytes,
+        excluded: Whole,
+        custodian: Custodian | None,
+        *,
+        lacks_links: bool = False,
+        gone: Collection[RecordRef] = (),
     ) -> tuple[Wholes, Sequence[_Stored]]:
-        manifests, others = [*self._vault.chart(pid)], [*self._vault.chart(other)]
+        manifests, others = (_without(self._vault.chart(one), gone) for one in (pid, other))
         own, theirs = ([one for manifest in some for one in self._stored(manifest)] for some in (manifests, others))
         handles, by_id = _handles_in(others), {(one.ties.kind, one.ties.id): one for one in theirs}
         if custodian is not None:  # The other chart's manifests lack a visit that has been erased.
@@ -208,6 +224,12 @@ class ChartWholes:
         meant = {local_id(address): target.partition("/")[2] for address, target in addresses.items()}
         links = tuple((tie, structs.replace(one, name=meant.get(one.name, one.name))) for tie, one in ties.links)
         return replace(ties, id=stated.id, names=ties.names | stated.names, links=links)
+
+
+def _without(manifests: Iterable[Manifest], gone: Collection[RecordRef]) -> list[Manifest]:
+    if not gone:
+        return [*manifests]
+    return [one.without([x.index for x in one.entries if one.ref(x.index) in gone]) for one in manifests]
 
 
 def _by_manifest(entry: ManifestEntry) -> RecordTies:

@@ -33,6 +33,13 @@ def latest_duplicates(tables: Tables, pid: bytes, on_chain: Sequence[Merge] | No
     return tables.read_despite_outage(read)
 
 
+def former_duplicates(tables: Tables, pid: bytes) -> list[bytes]:
+    """Return the identities that have been separated from a patient. This call blocks."""
+    with tables.reading() as rows:
+        merges = MergeRows(rows)
+        return [one for one in merges.ever_merged(pid) if one not in merges.group(pid)]
+
+
 def with_duplicates(tables: Tables, system: str, values: Sequence[str]) -> tuple[str, ...]:
     """Return those of these identifiers whose patients the database has merged with another. This call blocks."""
     with tables.reading() as rows:

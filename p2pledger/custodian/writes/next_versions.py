@@ -7,10 +7,9 @@ from typing import Any
 import msgspec
 
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller, Stored
-from p2pledger.custodian.ingest.corrections import restrictions_on
+from p2pledger.custodian.ingest.corrections import restrictions_on, wholes_to_keep
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
-from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.health.fhir.editing import editable, edited, with_links
 from p2pledger.health.fhir.kept_inheritance import (
     dropped_parts,
@@ -34,7 +33,6 @@ from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_ha
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.records.manifest import label_handle
 from p2pledger.records.version_history import Lineage, last_versions
-from p2pledger.records.wholes import restricts_by_origin
 from p2pledger.records.wire.custodian_wire import BAD_PATCH, IN_MERGED_CHART, PatchRecord
 
 NextVersion = tuple[RecordRef, bytes | None]
@@ -82,7 +80,7 @@ class NextVersions:
         """Prepare the update of a writer who has read this version, which may be the reduced copy of a stay."""
         shown = self._held(read)
         original = shown[1].original
-        if shown[1].media_type != FHIR_JSON or not (original or self._is_restricted):
+        if shown[1].media_type != FHIR_JSON or not (original or self.context.is_restricted(self.pid)):
             return read, item.data
         earlier, data = self._finished(*self._with_hidden_parts(shown, item.data))
         if data is None and Lineage(self.labeller.vault.chart(self.pid)).later(earlier) is not None:
@@ -122,10 +120,6 @@ class NextVersions:
         lineage = Lineage(self.labeller.vault.chart(self.pid))
         copies = (one for one in lineage.copies([written]) if lineage.later(one) is None)
         return next((one for one in copies if self._held(one)[1].labels != entry.labels), written)
-
-    @property
-    def _is_restricted(self) -> bool:
-        return restricts_by_origin(self.context.binding_consents(self.pid))
 
     def _with_hidden_parts(self, shown: Stored, data: bytes) -> tuple[Stored, dict[str, Any], dict[str, Any]]:
         """Return the record that an edit of `shown` replaces, its content, and its whole new content."""
@@ -186,11 +180,9 @@ class NextVersions:
         return [one for one in ("R", *SENSITIVE) if label_handle(self.context.custodian, self.pid, one) in terms.labels]
 
     def _finished(self, held: Stored, stored: dict[str, Any], new: dict[str, Any]) -> NextVersion:
-        (manifest, entry), consents = held, self.context.consents[self.pid]
-        earlier = manifest.ref(entry.index)
-        if self._is_restricted:
-            handles = RelatedClasses.at_custodian(self.context.custodian, self.pid)
-            wholes = self.wholes.under(self.pid, consents, handles, lacks_links=self.pid in self.context.lacking_links)
+        earlier = held[0].ref(held[1].index)
+        if self.context.is_restricted(self.pid):
+            wholes = wholes_to_keep(self.wholes, self.context, self.pid)
             keep_restrictions(stored, new, restrictions_on(held, self.context, wholes))
         is_repeat = is_same_content(stored, new) and not self.lost_after(earlier)
         return earlier, None if is_repeat else msgspec.json.encode(new)

@@ -7,7 +7,7 @@ from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.kept_protection import Restricted, keep_restrictions, may_lift_restriction
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.records.wholes import restricted, restricts_by_origin
+from p2pledger.records.wholes import OF_FORMER_DUPLICATE, Whole, restricted, restricts_by_origin
 from p2pledger.service.http.errors import RequestError
 
 
@@ -33,12 +33,17 @@ async def restrictions_on(authoriser: Authoriser, patient: str, item: ExtractedR
     if (pid := await directory.pid(patient)) is None:
         return None
     chart = await directory.chart(pid)
-    if not restricts_by_origin(chart.all_scopes):
+    former = {one: Whole.excluded_by((await directory.chart(one)).scopes) for one in chart.separated}
+    hiding = {one: hidden for one, hidden in former.items() if hidden}
+    if not (hiding or restricts_by_origin(chart.all_scopes)):
         return None
+    separated = await directory.separated(chart) if hiding else ()
     merged = await directory.merged(patient) if chart.held.merged else ()
-    lookup = await authoriser.labeller.begin(patient, [item], "", merged=merged)
+    lookup = await authoriser.labeller.begin(patient, [item], "", merged=merged, separated=separated)
     index = await directory.index(pid, [item], chart.scopes, [("N",)], lookup)
+    tied = [await directory.handles.belonging_to(*one, [item], lookup) for one in hiding.items()]
     if lookup.has_failed:
         raise RequestError(NO_UPSTREAM, "the visit of a record that is to be updated could not be looked up")
     (entry,) = directory.handles.without_doubt(index).entries
-    return restricted(chart.all_scopes, index.wholes, {*entry.authors, entry.class_handle, *entry.compartments})
+    wholes = [*index.wholes, OF_FORMER_DUPLICATE] if any(tied) else index.wholes
+    return restricted(chart.all_scopes, wholes, {*entry.authors, entry.class_handle, *entry.compartments})

@@ -293,7 +293,7 @@ class Machine:
         ledger = _Watched(stores.ledger, apply=partial(self.apply, stores))
         flush, write_lines = partial(self.flush, stores.state), partial(self.write_lines, stores.state)
         state = _Watched(stores.state, flush=flush, write_lines=write_lines)
-        staging = cast(StagingStore, _Watched(stores.staging, put=partial(self.stage, stores.staging)))
+        staging: Any = _Watched(stores.staging, put=partial(self.stage, stores.staging))
         watched = replace(stores, ledger=cast(LedgerStore, ledger), state=cast(StateStore, state), staging=staging)
         node = self.node = MemberNode(self.home, watched, self._surroundings)
         self._listen_in(node.driver)

@@ -66,7 +66,15 @@ async def test_a_file_in_a_merged_chart_is_reported_and_not_erased(tmp_path: Pat
         scan = [*records_of_files(vault.chart(twin))["scan"]]
         first = [one.ref(x.index) for one in vault.chart(PID) for x in one.entries if x.resource_id == "first"]
         decider = ErasureDecider(
-            vault, Mock(), Mock(), lambda _: (), lambda _: Whole(), lambda _: [twin], lambda _: False
+            vault,
+            Mock(),
+            Mock(),
+            lambda _: (),
+            lambda _: Whole(),
+            lambda _: [twin],
+            lambda _: False,
+            lambda _: (),
+            Mock(),
         )
         assert decider.remainders(EraseLetter.of(PID, first), ()) == [Remainder(twin, True, scan)]
         await erase(place, tmp_path, "first", remaining=1)
@@ -81,7 +89,9 @@ def refs(chart: Chart, *names: str) -> list[RecordRef]:
 def decide(chart: Chart, requested: list[RecordRef], kept: Collection[RecordRef] = ()) -> set[RecordRef]:
     """Accept a request, and return what is erased beyond it."""
     plans = Mock(of=lambda _: plans.keep.call_args.args[1] if plans.keep.called else ())
-    decider = ErasureDecider(chart.vault, plans, Mock(), lambda _: (), lambda _: Whole(), lambda _: (), lambda _: False)
+    decider = ErasureDecider(
+        chart.vault, plans, Mock(), lambda _: (), lambda _: Whole(), lambda _: (), lambda _: False, lambda _: (), Mock()
+    )
     decider.accept(EraseLetter.of(chart.manifests[0].pid, requested), kept, "legal-hold" if kept else None)
     return {ref for one in plans.of(b"") for ref in one.refs}
 
@@ -93,7 +103,15 @@ def test_only_a_letters_own_file_is_erased_with_it() -> None:
 
 def remaining(chart: Chart, requested: list[RecordRef]) -> list[RecordRef]:
     decider = ErasureDecider(
-        chart.vault, Mock(), Mock(), lambda _: (), lambda _: Whole(), lambda _: (), lambda _: False
+        chart.vault,
+        Mock(),
+        Mock(),
+        lambda _: (),
+        lambda _: Whole(),
+        lambda _: (),
+        lambda _: False,
+        lambda _: (),
+        Mock(),
     )
     return decider.remaining_copies(EraseLetter.of(chart.manifests[0].pid, requested))
 
@@ -102,7 +120,15 @@ def test_files_that_are_kept_or_needed_are_reported_apart_from_the_others() -> N
     note = record("Composition/note", text={"div": "<div>Binary/1 Binary/2 Binary/3</div>"})
     chart = Chart([note, letter("b", "Binary/1"), *map(file, "123")])
     decider = ErasureDecider(
-        chart.vault, Mock(), Mock(), lambda _: (), lambda _: Whole(), lambda _: (), lambda _: False
+        chart.vault,
+        Mock(),
+        Mock(),
+        lambda _: (),
+        lambda _: Whole(),
+        lambda _: (),
+        lambda _: False,
+        lambda _: (),
+        Mock(),
     )
     asked = EraseLetter.of(chart.manifests[0].pid, refs(chart, "Composition/note", "Binary/2"))
     assert decider.remainders(asked, kept=refs(chart, "Binary/2")) == [
@@ -116,7 +142,15 @@ def test_a_file_whose_erasure_is_already_decided_is_not_said_to_remain() -> None
     earlier = Mock()
     earlier.decided.terms.parts = parts_of(refs(chart, "Binary/1"), lambda _: 0)
     decider = ErasureDecider(
-        chart.vault, Mock(), Mock(), lambda _: [earlier], lambda _: Whole(), lambda _: (), lambda _: False
+        chart.vault,
+        Mock(),
+        Mock(),
+        lambda _: [earlier],
+        lambda _: Whole(),
+        lambda _: (),
+        lambda _: False,
+        lambda _: (),
+        Mock(),
     )
     asked = EraseLetter.of(chart.manifests[0].pid, refs(chart, A))
     assert not decider.remaining_copies(asked) and not decider.remainders(asked, ())
@@ -126,7 +160,15 @@ def test_copies_in_more_batches_than_a_decision_takes_get_several_requests(monke
     chart = Chart(*([record("Flag/daily"), record(f"Flag/{day}")] for day in range(4)))
     monkeypatch.setattr(limits, "ERASED_BATCHES_MAX", 2)
     decider = ErasureDecider(
-        chart.vault, Mock(), Mock(), lambda _: (), lambda _: Whole(), lambda _: (), lambda _: False
+        chart.vault,
+        Mock(),
+        Mock(),
+        lambda _: (),
+        lambda _: Whole(),
+        lambda _: (),
+        lambda _: False,
+        lambda _: (),
+        Mock(),
     )
     asked = EraseLetter.of(chart.manifests[0].pid, refs(chart, "Flag/daily")[:1])
     assert [len(one.refs) for one in decider.remainders(asked, ())] == [2, 1]

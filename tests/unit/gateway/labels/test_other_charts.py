@@ -1,5 +1,6 @@
 """What one patient hides reaches into another chart only where that has her records (docs/consents.md)."""
 
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
@@ -8,14 +9,18 @@ import pytest
 from p2pledger.custodian.reads.access_preview import AccessPreview
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.fhir.sensitivity import coding_of
+from p2pledger.primitives.errors import InvalidInput
 from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.disclosure.test_upstream_consents import to
 from tests.unit.gateway.enrolling import hospital_in, person
 from tests.unit.gateway.labels.test_belonging import number, restrict, restrict_upstream, shown
 from tests.unit.gateway.labels.test_merged_labels import PIDS, take, under
+from tests.unit.gateway.labels.test_stay_copies import erase
 from tests.unit.gateway.place import ASK_EVERY_TIME, DEFAULT_LEASES, Place
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.vaults import vault_place
+from tests.unit.gateway.writes.test_feeds import program
+from tests.unit.gateway.writes.test_overlay_write import FIRST, send
 
 pytestmark = pytest.mark.slow
 VISIT = to("Encounter/visit")
@@ -38,6 +43,8 @@ OWN = [
     under("twin", "Observation/unclear", encounter={"display": "Ward 7"}),
     under("twin", "AllergyIntolerance/nuts"),
 ]
+_PANEL = under("twin", "Observation/listed", hasMember=[to("Observation/member")])
+_MEMBER = under("twin", "Observation/member")
 _OWN_IDS, _CHART = {one["id"] for one in OWN}, "Patient/twin/$everything?_count=100"
 
 
@@ -108,3 +115,43 @@ async def test_a_mothers_label_hides_only_what_tells_of_her_stay_but_a_duplicate
     ):
         place.behind.put(one)
     assert shown(await place.get("Patient/baby/$everything")) == {"baby", *visible}
+
+
+async def _check_updates(write, read) -> None:
+    """An update cannot drop a link, but it can file a record under the patient's own visit."""
+    corrected = under("twin", "Observation/by-id", encounter=to("Encounter/own"))
+    for one in (under("twin", "Observation/listed", status="amended"), corrected):
+        assert (await write("PUT", f"Observation/{one['id']}", one)).status_code == 200
+    assert shown(await read("Observation?patient=twin")) == {"pulse", "unclear", "by-id"}
+
+
+async def test_an_update_on_a_fhir_server_uncovers_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with hospital_in(tmp_path, monkeypatch, rules=4) as hospital:
+        place = hospital.place
+        place.enrol("ann")
+        patients = person("ann", birthDate="1950-02-02"), person("twin", birthDate="2001-09-09")
+        for one in (*patients, *OF_ANN, TIED[0], _PANEL, _MEMBER, *OWN):
+            place.behind.put(one | FIRST)
+        await hospital.directory("merge", "Patient/ann", "Patient/twin")
+        restrict_upstream(place, "ann", "encounter", "Encounter/visit")
+        await hospital.directory("separate", "Patient/ann", "Patient/twin")
+        await _check_updates(partial(send, place, **program(place)), place.get)
+
+
+async def test_an_update_or_erasure_in_a_vault_uncovers_nothing(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, 4, sample=False) as vault:
+        vault.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        await admit(vault, tmp_path, "twin", OWN)
+        await take(vault, "ann", *OF_ANN)
+        await vault.hospital.dispatcher.patients.decide(*PIDS.values(), is_merged=True)
+        await take(vault, "twin", TIED[0], _PANEL, _MEMBER)
+        await vault.hospital.dispatcher.patients.decide(*PIDS.values(), is_merged=False)
+        vault.hospital.ward.chain.tick()
+        restrict(vault, "Encounter/visit")
+        for name, holder in (("report", "ann"), ("listed", "twin")):
+            with pytest.raises(InvalidInput, match="were once merged"):
+                await erase(vault, tmp_path, name, pid=PIDS[holder])
+        await _check_updates(partial(vault.ask, who="feed", scope="system/*.cu"), partial(vault.ask, "GET"))
+        await erase(vault, tmp_path, "clinic")
+        await erase(vault, tmp_path, "visit")
+        assert shown(await vault.ask("GET", "Observation?patient=twin")) == {"pulse", "unclear", "by-id"}

@@ -17,6 +17,7 @@ from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.stay_copies import StayCopies
+from p2pledger.custodian.reads.duplicates import former_duplicates
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.fhir.sensitivity import coding_of
 from p2pledger.primitives.errors import Code, InvalidInput
@@ -101,10 +102,10 @@ async def test_the_copy_follows_the_stay_and_its_diagnoses(vault: VaultPlace) ->
     assert [one["status"] for one in await stays(vault)] == ["onleave"]
 
 
-async def erase(vault: VaultPlace, folder: Path, name: str, remaining: int = 0) -> None:
+async def erase(vault: VaultPlace, folder: Path, name: str, remaining: int = 0, pid: bytes = PID) -> None:
     """Request, accept and carry out the erasure of the record with this id. So many of its files are to remain."""
     store, chain, ledger = vault.hospital.ward.vault, vault.hospital.ward.chain, vault.hospital.ledger
-    letter = EraseLetter.of(PID, [one.ref(x.index) for one, x in last_versions(store.chart(PID)) if x.fhir_id == name])
+    letter = EraseLetter.of(pid, [one.ref(x.index) for one, x in last_versions(store.chart(pid)) if x.fhir_id == name])
     await ledger.submit(letter.request("custodian"))
     run = trio.from_thread.run
     decider = ErasureDecider(
@@ -115,13 +116,15 @@ async def erase(vault: VaultPlace, folder: Path, name: str, remaining: int = 0) 
         lambda x: run(hidden_now, ledger, x),
         lambda x: run(merged_now, ledger, x),
         lambda x: run(awaits_repair_now, ledger, vault.hospital.dispatcher.lost, x),
+        lambda x: former_duplicates(vault.hospital.dispatcher.lost.tables, x),
+        CUSTODIAN,
     )
     assert len(await trio.to_thread.run_sync(decider.remaining_copies, letter)) == remaining
     await trio.to_thread.run_sync(decider.accept, letter, (), None)
     chain.tick()
-    for erasure in (one for one in await ledger.erasures(PID) if one.decided):
+    for erasure in (one for one in await ledger.erasures(pid) if one.decided):
         order = make_order(store, CUSTODIAN.box, chain.chain, erasure)
-        list(erase_in_vault(order, store, CUSTODIAN, Patient(PID, PATIENT_BOX.public)))
+        list(erase_in_vault(order, store, CUSTODIAN, Patient(pid, PATIENT_BOX.public)))
 
 
 async def test_erasing_a_stay_destroys_the_copies_of_all_its_versions(vault: VaultPlace, tmp_path: Path) -> None:
