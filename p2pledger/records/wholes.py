@@ -114,6 +114,7 @@ def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], handles: Co
         by_author=any(handle in handles for one in scopes for handle in one.authors),
         by_class=any(x in handles for one in scopes for x in (*(one.classes or ()), *(one.compartments or ()))),
         periods={one.months for one in scopes if one.months},
+        by_former_duplicate=OF_FORMER_DUPLICATE in certain,
     )
 
 

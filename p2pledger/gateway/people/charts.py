@@ -17,7 +17,7 @@ from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK, with_exclusio
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import RESTRICTION_MARK
 from p2pledger.health.queries import custodian_of
-from p2pledger.primitives.errors import Unavailable
+from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.records.judge.chain_judge import CopiedChain
 from p2pledger.records.judge.patient_judge import PatientJudge
 from p2pledger.records.judge.state_copy import StateCopy
@@ -116,6 +116,18 @@ class Charts:
             custodian.check_policies, held, _named(found.cards, found.merged_names, others), self._ledger
         )
         return found.pid, self._chart(judge, found.cards, is_waiting=found.is_waiting)
+
+    async def scopes_of(self, pid: bytes) -> Sequence[Consent]:
+        """Return a chart's `scopes`. While the custodian is down, they come from the copy of the state."""
+        try:
+            return (await self.of(pid)).scopes
+        except (Unavailable, PeerFault):
+            if (copy := self._copy) is None:
+                raise
+            await copy.catch_up()
+            if (state := copy.view()) is None or custodian_of(pid, state) != self._custodian.organisation:
+                raise
+            return with_exclusions(CopiedChain(copy, state).consents(pid, [], self._ledger.time.now_ms()))
 
     async def id_in(self, system: str, pid: bytes) -> str | None:
         """Return a patient's id on a FHIR server. Like the other names, it outlasts an outage of the custodian."""

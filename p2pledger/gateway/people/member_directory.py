@@ -42,6 +42,7 @@ from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.audit.disclosures import AccessStatement
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.judge.state_copy import StateCopy
+from p2pledger.records.wholes import Whole
 from p2pledger.records.wire.custodian_wire import IDENTIFIER_MAX, PID_SYSTEM
 from p2pledger.records.wire.discovery_wire import SharedIdentity
 from p2pledger.records.wire.enrolment_wire import DescribePatient, DescribePatientOf
@@ -195,6 +196,11 @@ class MemberDirectory:
     async def separated(self, chart: Chart) -> tuple[str, ...]:
         """Return the FHIR ids of the identities that were once merged with a chart. Most charts cost no request."""
         return (*filter(None, [await self._charts.id_in(self.people, pid) for pid in chart.separated]),)
+
+    async def hidden_by_separated(self, chart: Chart) -> dict[bytes, Whole]:
+        """Return by pid the visits and records that a chart's former duplicates hide from anybody."""
+        found = {pid: Whole.excluded_by(await self._charts.scopes_of(pid)) for pid in chart.separated}
+        return {pid: hidden for pid, hidden in found.items() if hidden}
 
     async def _recorded_merges(self, pid: bytes) -> dict[bytes, str]:
         """Return by pid the FHIR ids of the identities that the chain has merged with this one."""

@@ -7,7 +7,7 @@ from p2pledger.health.fhir.editing import editable, edited
 from p2pledger.health.fhir.kept_protection import Restricted, keep_restrictions, may_lift_restriction
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.records.wholes import OF_FORMER_DUPLICATE, Whole, restricted, restricts_by_origin
+from p2pledger.records.wholes import OF_FORMER_DUPLICATE, restricted, restricts_by_origin
 from p2pledger.service.http.errors import RequestError
 
 
@@ -33,8 +33,7 @@ async def restrictions_on(authoriser: Authoriser, patient: str, item: ExtractedR
     if (pid := await directory.pid(patient)) is None:
         return None
     chart = await directory.chart(pid)
-    former = {one: Whole.excluded_by((await directory.chart(one)).scopes) for one in chart.separated}
-    hiding = {one: hidden for one, hidden in former.items() if hidden}
+    hiding = await directory.hidden_by_separated(chart)
     if not (hiding or restricts_by_origin(chart.all_scopes)):
         return None
     separated = await directory.separated(chart) if hiding else ()

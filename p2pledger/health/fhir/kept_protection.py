@@ -36,6 +36,8 @@ class Restricted:
     by_class: bool
     periods: Collection[tuple[int, int]]
     """All of her hidden periods, each as its first and last month."""
+    by_former_duplicate: bool = False
+    """Whether the record belongs to a visit or record that a former duplicate hides."""
 
 
 def may_lift_restriction(stored: Resource, new: Resource) -> bool:
@@ -58,6 +60,8 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
     _keep_tags(new, codes)
     if restricted.by_class and _changes_class(stored, new) and (kept := listed(stored, "category")):
         new["category"] = [*kept, *(one for one in listed(new, "category") if one not in kept)]  # The first counts.
+    if restricted.by_former_duplicate:
+        _keep_visit_unless_replaced(stored, new)
     if restricted.by_visit or restricted.by_record or VISIT in codes:
         if _drops_name(stored, new):  # Its parts may name it by that number, and a visit may be filed again under it.
             keep_numbers(stored, new)
@@ -66,6 +70,22 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
                 keep_values(new, name, _dropped_links(stored, new, name))
             elif _dropped_links(stored, new, name):
                 _keep_omitted(stored, new, [name])
+
+
+def _keep_visit_unless_replaced(stored: Resource, new: dict[str, Any]) -> None:
+    """Keep the stored visit, unless the new version names a visit by its id or number. A mere text names none."""
+    if stored["resourceType"] != new["resourceType"]:  # The stored record is lost, and described by its manifest.
+        return
+    if any(one.get("reference") or one.get("identifier") for one in visit_references(new)):
+        return
+    keep_visit(stored, new)
+    if stored["resourceType"] == "DocumentReference":
+        if isinstance(new.get("context"), dict):
+            keep_values(new["context"], "encounter", listed(stored.get("context"), "encounter"))
+        return
+    for name in ("partOf",) if stored["resourceType"] == "Encounter" else ("encounter", "context"):
+        if isinstance(stored.get(name), dict) and isinstance(new[name], dict):
+            new[name] = stored[name] | new[name]
 
 
 def keep_in_doubt(new: dict[str, Any]) -> None:

@@ -145,14 +145,14 @@ async def by_update(place, resource):
     assert (await place.ask("PUT", name, resource, who="feed", scope="system/*.cu")).status_code == 200
 
 
-async def by_ingest(place, resource):
-    ward, ledger, ann = place.hospital.ward, place.hospital.ledger, Patient(PID, PATIENT_BOX.public)
+async def by_ingest(place, resource, name="ann", pid=PID):
+    ward, ledger, patient = place.hospital.ward, place.hospital.ledger, Patient(pid, PATIENT_BOX.public)
     (charts := Charts()).read_data(json.dumps(resource).encode(), "export")
     tables = place.hospital.dispatcher.lost.tables
     context = await ingest_context(
-        ledger, ward.vault, CUSTODIAN, LabellingPolicy(), [ann], ward.capsules, tables=tables
+        ledger, ward.vault, CUSTODIAN, LabellingPolicy(), [patient], ward.capsules, tables=tables
     )
-    await IngestRun(charts, context, ward.vault).take(ledger, {"ann": ann})
+    await IngestRun(charts, context, ward.vault).take(ledger, {name: patient})
 
 
 @pytest.mark.parametrize("write", [by_update, by_ingest])

@@ -6,10 +6,12 @@ from unittest.mock import patch
 
 import pytest
 
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.reads.access_preview import AccessPreview
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.fhir.sensitivity import coding_of
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Unavailable
+from tests.unit.custodian.reads.test_chart_wholes import by_ingest
 from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.disclosure.test_upstream_consents import to
 from tests.unit.gateway.enrolling import hospital_in, person
@@ -119,6 +121,9 @@ async def test_a_mothers_label_hides_only_what_tells_of_her_stay_but_a_duplicate
 
 async def _check_updates(write, read) -> None:
     """An update cannot drop a link, but it can file a record under the patient's own visit."""
+    vague = under("twin", "Observation/by-id", encounter={"display": "Ward 7"})
+    assert (await write("PUT", "Observation/by-id", vague)).status_code == 200
+    assert shown(await read("Observation?patient=twin")) == {"pulse", "unclear"}
     corrected = under("twin", "Observation/by-id", encounter=to("Encounter/own"))
     for one in (under("twin", "Observation/listed", status="amended"), corrected):
         assert (await write("PUT", f"Observation/{one['id']}", one)).status_code == 200
@@ -138,6 +143,29 @@ async def test_an_update_on_a_fhir_server_uncovers_nothing(tmp_path: Path, monke
         await _check_updates(partial(send, place, **program(place)), place.get)
 
 
+@pytest.mark.parametrize(("hides", "status"), [(False, 200), (True, 503)])
+async def test_an_update_needs_the_vault_service_only_if_a_former_duplicate_hides_something(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hides: bool, status: int
+) -> None:
+    async with hospital_in(tmp_path, monkeypatch, rules=4) as hospital:
+        place, directory = hospital.place, hospital.place.running.directory
+        place.enrol("ann")
+        patients = person("ann", birthDate="1950-02-02"), person("twin", birthDate="2001-09-09")
+        for one in (*patients, *OF_ANN, TIED[0], *OWN):
+            place.behind.put(one | FIRST)
+        await hospital.directory("merge", "Patient/ann", "Patient/twin")
+        if hides:
+            restrict_upstream(place, "ann", "encounter", "Encounter/visit")
+        await hospital.directory("separate", "Patient/ann", "Patient/twin")
+        await directory.chart(await directory.pid("twin"))  # The gateway knows her, but not her former duplicate.
+        corrected = under("twin", "Observation/by-id", encounter=to("Encounter/own"))
+        with (
+            patch.object(CustodianClient, "chart_names", side_effect=Unavailable("down")),
+            patch.object(CustodianClient, "identifier", side_effect=Unavailable("down")),
+        ):
+            assert (await send(place, "PUT", "Observation/by-id", corrected, **program(place))).status_code == status
+
+
 async def test_an_update_or_erasure_in_a_vault_uncovers_nothing(tmp_path: Path) -> None:
     async with vault_place(tmp_path, 4, sample=False) as vault:
         vault.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
@@ -151,6 +179,8 @@ async def test_an_update_or_erasure_in_a_vault_uncovers_nothing(tmp_path: Path) 
         for name, holder in (("report", "ann"), ("listed", "twin")):
             with pytest.raises(InvalidInput, match="were once merged"):
                 await erase(vault, tmp_path, name, pid=PIDS[holder])
+        await by_ingest(vault, under("twin", "Observation/by-id", status="amended"), "twin", PIDS["twin"])
+        assert shown(await vault.ask("GET", "Observation?patient=twin")) == {"pulse", "unclear"}
         await _check_updates(partial(vault.ask, who="feed", scope="system/*.cu"), partial(vault.ask, "GET"))
         await erase(vault, tmp_path, "clinic")
         await erase(vault, tmp_path, "visit")
