@@ -198,8 +198,8 @@ class ErasureDecider:
             withheld := self._withheld(links, pid, hiding) & {*leaving}
         ):
             raise InvalidInput(
-                "nothing was decided, because the patient's chart may lack a batch, whose links would show whether "
-                "this erasure uncovers records that she hides. Run 'p2pledger vault repair --restore', or "
+                "nothing was decided, because this chart or a former duplicate may lack a batch, whose links would "
+                "show whether this erasure uncovers hidden records. Run 'p2pledger vault repair --restore', or "
                 "'p2pledger member losses --accept' if the batch is lost for good, or keep these records: "
                 + ", ".join(sorted(map(str, withheld)))
             )

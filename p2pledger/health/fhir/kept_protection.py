@@ -74,9 +74,14 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
 
 def _keep_visit_unless_replaced(stored: Resource, new: dict[str, Any]) -> None:
     """Keep the stored visit, unless the new version names a visit by its id or number. A mere text names none."""
-    if stored["resourceType"] != new["resourceType"]:  # The stored record is lost, and described by its manifest.
-        return
     if any(one.get("reference") or one.get("identifier") for one in visit_references(new)):
+        return
+    if stored["resourceType"] != new["resourceType"]:  # The stored record is lost, and described by its manifest.
+        if _visits(stored):
+            raise InvalidInput(
+                f"{new['resourceType']}/{new.get('id')} names no visit, but replaces a damaged record whose visit a "
+                "former duplicate may hide. Run 'p2pledger vault repair' first, or name the record's visit"
+            )
         return
     keep_visit(stored, new)
     if stored["resourceType"] == "DocumentReference":
