@@ -26,6 +26,15 @@ _SINGLES = ("person", "visit", "record", "year", "revoked", "relabelled", "role"
 _TOTALS = [
     Search("Observation", "merged", shape=(one,), all_pages=False) for one in (("_summary", "count"), ("_count", "1"))
 ]
+_LISTS = [
+    Search("Observation", None, (("patient", charts),), shape=shape)
+    for charts, shape in (
+        ("merged,unchanged", ()),
+        ("merged,unchanged", (("_summary", "count"),)),
+        ("separated,objecting,person,unchanged", ()),
+    )
+]
+"""These are asked before the changes too, because a cache may be keyed by a whole request."""
 
 
 def generate(random: Random, seed: int) -> Stage:
@@ -41,7 +50,7 @@ def generate(random: Random, seed: int) -> Stage:
     opened = [*_PAIRS, *_SINGLES[:-1], _twin("merged"), _twin("excluding")]
     stage.do(A_SECOND)
     stage.ask(DOCTOR, *map(_results, opened))
-    stage.ask(DOCTOR, *_TOTALS)
+    stage.ask(DOCTOR, *_TOTALS, *_LISTS)
     stage.ask(NURSE, _results("role"))
     stage.ask(PROGRAM, _results("unchanged"))
     failures = _OUTAGES[seed % 4]
@@ -115,13 +124,9 @@ def _ask_all(stage: Stage) -> None:
         if "custodian" in stage.script.state.outages:
             stage.ask(DOCTOR, Read(stage.all("Observation", chart)[chart == "revoked"].name))
     stage.ask(DOCTOR, *_TOTALS, *(_results(_twin(one)) for one in ("merged", "separated")))
-    for charts, shape in (
-        ("merged,unchanged", ()),
-        ("separated,objecting,person,unchanged", ()),
-        ("merged-unseen-twin,unchanged", ()),
-        ("merged-unseen-twin,unchanged", (("_summary", "count"),)),
-    ):
-        stage.ask(DOCTOR, Search("Observation", None, (("patient", charts),), shape=shape))
+    stage.ask(DOCTOR, *_LISTS)
+    for shape in ((), (("_summary", "count"),)):
+        stage.ask(DOCTOR, Search("Observation", None, (("patient", "merged-unseen-twin,unchanged"),), shape=shape))
     stage.ask(DOCTOR, Search("Encounter", None))
     stage.ask(DOCTOR, Read(stage.all("Observation", "unchanged")[0].name), Create(stage.new("Observation", "role")))
     stage.ask(PROGRAM, *_filings(stage))

@@ -14,17 +14,20 @@ _AFTER = (Fail("all nodes"), Fail("node", ("quorum",)), Fail("gateway's nodes", 
 
 
 def generate(random: Random, seed: int) -> Stage:
-    """Each chart has one combination of stopped services and of the outage that they last saw."""
+    """Each chart has one combination of stopped services and of the outage that they last saw.
+
+    In each seed, every set of services restarts in every outage. Four seeds have all combinations of the three.
+    """
     turns = {f"bed-{number}": one for number, one in enumerate(product(_STOPPED, _BEFORE))}
     stage = Stage(random, settings_for(random, has_spool=True), turns)
     for chart in turns:
         stage.admit(chart)
-    for chart, (services, before) in turns.items():
+    for number, (chart, (services, before)) in enumerate(turns.items()):
         results = Search("Observation", chart)
         stage.ask(DOCTOR, results)
         stage.do(before, Wait(5), Stop(services), Fail(None))
         stage.grant(chart, "block", random.choice([DOCTOR.subject, OURS]), ())
-        stage.do(A_SECOND, _AFTER[seed % 4], Restart(), Wait(2))
+        stage.do(A_SECOND, _AFTER[(seed + number + number // 4) % 4], Restart(), Wait(2))
         stage.ask(DOCTOR, results)
         stage.do(Fail(None))
     return stage
