@@ -140,6 +140,8 @@ class Filings:
         for more in ({}, {"beside": self._new(), "is_last": True}):
             edits = json.dumps({"meta": {"security": unknown}})
             yield post(self._new(), edits=edits, keeps=('"X9"',), warns=True, **more)
+        for update in () if self._is_vault else (put(self._plain), by_number(put(self._plain))):
+            yield replace(update, bundle=bundle, keeps=(_PSY,), beside=self._new(), is_last=True)
 
     def _misfiled(self, message: Message) -> Iterator[Message]:
         yield replace(message, edits=self._subject("bob"), flaw="another patient's number")

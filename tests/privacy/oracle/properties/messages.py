@@ -95,7 +95,7 @@ def _is_as_sent(sent: object, stored: object, kept: Collection[str]) -> bool:
 
 def _gains_label(oracle: Oracle, message: Message, effect: Effect) -> bool:
     old = oracle.state.current.get(effect.name)
-    if old is None or oracle.whole_labels(old).possible or "security" in str(effect.sent):
+    if old is None or oracle.whole_labels(old).possible or "security" in str(effect.sent) + message.bundle:
         return False
     return message.action == "u" and "security" in effect.resource.get("meta", {})
 
