@@ -14,6 +14,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
+from functools import partial
 from math import inf
 from operator import itemgetter
 from typing import Any, TypeAlias
@@ -25,6 +26,7 @@ import trio
 from cachetools import LRUCache, TTLCache
 from msgspec import structs
 
+from p2pledger.client.concurrency import gather
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.files.content import FileSpace
 from p2pledger.gateway.search.definitions import patient_filter, values_at
@@ -399,21 +401,11 @@ class Upstream:
 
     async def _collect_categories(self, searches: Sequence[tuple[int, UpstreamSearch]], pages: _CollectedPages) -> None:
         """Run several searches at once. One after the other, they would use up the time for a lookup."""
-        waiting, failures = iter(searches), list[RequestError]()
 
-        async def work() -> None:
-            try:
-                for place, search in waiting:
-                    await self._collect(await self._start_further(search), pages, place)
-            except RequestError as failure:
-                failures.append(failure)
-                nursery.cancel_scope.cancel()
+        async def collect(place: int, search: UpstreamSearch) -> None:
+            await self._collect(await self._start_further(search), pages, place)
 
-        async with trio.open_nursery() as nursery:
-            for _ in range(min(_SEARCHES_AT_ONCE, len(searches))):
-                nursery.start_soon(work)
-        if failures:
-            raise failures[0]
+        await gather([partial(collect, *one) for one in searches], _SEARCHES_AT_ONCE)
 
     async def first_page(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> ResultPage:
         """Start a search that is read page by page, and so may be of any size. Raises NOT_FOUND as `find` does.
