@@ -153,7 +153,7 @@ def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None)
 def _decider(connection: Connection) -> "ErasureDecider":
     from p2pledger.custodian.erasure.decision import ErasureDecider, awaits_repair_now, hidden_now, merged_now
     from p2pledger.custodian.erasure.versions import ErasurePlans
-    from p2pledger.custodian.reads.duplicates import former_duplicates
+    from p2pledger.custodian.reads.duplicates import ever_merged
     from p2pledger.custodian.reads.lost_records import LostRecords
 
     vault = vault_of(connection, connection.organisation())
@@ -167,7 +167,7 @@ def _decider(connection: Connection) -> "ErasureDecider":
         lambda pid: connection.ask(connection.organisation().account, lambda ledger: hidden_now(ledger, pid)),
         lambda pid: connection.ask(connection.organisation().account, lambda ledger: merged_now(ledger, pid)),
         lambda pid: connection.ask(connection.organisation().account, partial(awaits_repair_now, lost=lost, pid=pid)),
-        partial(former_duplicates, tables),
+        partial(ever_merged, tables),
         connection.organisation().custodian,
     )
 

@@ -84,8 +84,8 @@ class ErasureDecider:
     """Returns what `merged_now` does for a patient."""
     awaits_repair: Callable[[bytes], bool]
     """Returns what `awaits_repair_now` does for a patient."""
-    separated_from: Callable[[bytes], Sequence[bytes]]
-    """Returns a patient's `former_duplicates`."""
+    ever_merged_with: Callable[[bytes], Sequence[bytes]]
+    """Returns what `ever_merged` does for a patient."""
     custodian: Custodian
 
     def refuse(self, erase_id: bytes, basis: ErasureBasis | None, reason: bytes | None = None) -> None:
@@ -189,7 +189,8 @@ class ErasureDecider:
 
     def _require_nothing_uncovered(self, pid: bytes, leaving: Collection[RecordRef]) -> None:
         """Refuse to erase the only link by which her restriction covers a record. No trace of that link may remain."""
-        former = self.separated_from(pid)
+        merged = self.merged_with(pid)
+        former = [one for one in self.ever_merged_with(pid) if one not in merged]
         hiding = {one: hidden for one in (pid, *former) if (hidden := self.hidden_of(one))}
         if not hiding:
             return

@@ -35,6 +35,7 @@ from p2pledger.records.wire.service import Caller
 from p2pledger.records.wire.wire import (
     Answer,
     BriefCards,
+    BriefIdentities,
     Briefing,
     BriefKeys,
     Done,
@@ -57,7 +58,7 @@ class FailoverReplica:
         self._judge = ReleaseJudge(judge, ledger, cards, self.vault, self._lists.wholes)
 
     async def learn(self, update: Briefing) -> Answer:
-        """Store the failover settings (`StandInTerms`), consent cards or manifest keys that the custodian sends."""
+        """Store the failover settings (`StandInTerms`), cards, duplicates or manifest keys that the custodian sends."""
         async with self._tables.locks.hold("briefings"):
             return await trio.to_thread.run_sync(self._apply_update, update)
 
@@ -68,10 +69,20 @@ class FailoverReplica:
             case BriefCards():
                 self._tables.put(CARDS, dict(update.rows))
                 return Done()
+            case BriefIdentities():
+                self._store_identities(update)
+                return Done()
             case BriefKeys():
                 self.vault.unlock(update.keys)
                 return NamesReply(self.vault.locked(update.after))
         assert_never(update)
+
+    def _store_identities(self, update: BriefIdentities) -> None:
+        new = dict(update.rows)
+        gone = [name for name, _ in self._tables.all(update.table) if name not in new] if update.is_whole else []
+        with self._tables.transaction() as rows:
+            rows.delete(update.table, gone)
+            rows.put(update.table, new)
 
     async def answer(self, caller: Caller, request: ReaderQuestion) -> Answer:
         """Answer a reader as the custodian would, if both the custodian and we allow the reader's gateway.

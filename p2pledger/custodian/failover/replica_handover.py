@@ -1,4 +1,4 @@
-"""Send a failover replica what it needs to serve our readers: our terms, consent cards and manifest keys.
+"""Send a failover replica what it needs to serve our readers: our terms, consent cards, duplicates and manifest keys.
 
 The replica (see `failover.py`) reports which keys it lacks, so it does not matter which process sent it a batch.
 """
@@ -11,13 +11,25 @@ import structlog
 import trio
 
 from p2pledger.custodian.consents.cards import TABLE as CARDS
+from p2pledger.custodian.patients.merges import TABLE as MERGES
+from p2pledger.custodian.patients.merges import UNSENT
+from p2pledger.custodian.patients.reviews import INHERITED
 from p2pledger.custodian.service.database import Tables
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.vault import Vault
 from p2pledger.records.wire.connection import VaultConnection
-from p2pledger.records.wire.wire import BriefCards, BriefKeys, Done, NamesReply, StandInTerms, TermsReply
+from p2pledger.records.wire.wire import (
+    BriefCards,
+    BriefIdentities,
+    BriefKeys,
+    Done,
+    NamesReply,
+    StandInTerms,
+    TermsReply,
+)
 
 TERM_MS = 7 * 24 * 3_600_000
 """How long a failover replica keeps serving readers after its last update from the custodian.
@@ -29,6 +41,8 @@ _PAUSE_PER_WORK = 10
 """The pause as a multiple of a round's duration. Each round reads all cards, so large hospitals pause longer."""
 _CARDS_BYTES = 1024 * 1024
 """No more rows are added to a request once it reaches this size."""
+_OLD_RELEASE_MS = 600_000
+"""How long to wait before asking again whether a replica has been upgraded from release 0.4.0."""
 _log = structlog.get_logger(__name__)
 
 
@@ -42,8 +56,10 @@ class FailoverUpdater:
     now_ms: Callable[[], int]
     _until_ms: int = 0
     """The expiry of the last terms that the replica confirmed."""
-    _sent: dict[bytes, bytes] = field(default_factory=dict)
-    """The hash of the cards that the replica has, by patient."""
+    _sent: dict[tuple[str, bytes], bytes] = field(default_factory=dict)
+    """The hashes of the rows that the replica has, by table and name. An empty name stands for a whole table."""
+    _old_until_ms: int = 0
+    """Until when the replica is taken to be too old for `BriefIdentities`."""
 
     async def brief_always(self, connect: Callable[[], AbstractAsyncContextManager[VaultConnection]]) -> None:
         """Update the replica periodically, until cancelled."""
@@ -66,9 +82,18 @@ class FailoverUpdater:
         if (await connection.ask(terms, TermsReply)).earlier_until_ms != self._until_ms:
             self._sent.clear()  # The replica has lost its tables, or has restored older ones.
         self._until_ms = terms.until_ms
-        for rows in _portions(await trio.to_thread.run_sync(self._changed_cards)):
+        for rows in _portions(await trio.to_thread.run_sync(self._changed, CARDS)):
             await connection.ask(BriefCards(rows), Done)
-            self._sent.update((pid, sha256(row)) for pid, row in rows)
+            self._sent.update(((CARDS, pid), sha256(row)) for pid, row in rows)
+        try:
+            if self._old_until_ms <= self.now_ms():
+                await self._send_identities(connection)  # Before the keys, with which it starts to serve a batch.
+        except Rejected as error:
+            if error.code is not Code.E_FORMAT:
+                raise
+            self._old_until_ms = self.now_ms() + _OLD_RELEASE_MS
+            _log.warning("stand_in_too_old_for_duplicates", vault=connection.address.name)
+            return  # It has closed the connection. The next round sends the keys.
         update, keys = BriefKeys((), b""), 0
         while (locked := (await connection.ask(update, NamesReply)).names) and locked[-1] > update.after:
             update = BriefKeys(await trio.to_thread.run_sync(self._keys, locked), locked[-1])
@@ -76,8 +101,22 @@ class FailoverUpdater:
         if keys:
             _log.info("stand_in_briefed", vault=connection.address.name, batches=keys)
 
-    def _changed_cards(self) -> list[tuple[bytes, bytes]]:
-        return [(pid, row) for pid, row in self.tables.all(CARDS) if self._sent.get(pid) != sha256(row)]
+    async def _send_identities(self, connection: VaultConnection) -> None:
+        """Send the rows by which a restriction binds another chart, although the chain has not merged the two."""
+        for rows in _portions(await trio.to_thread.run_sync(self._changed, MERGES)):
+            await connection.ask(BriefIdentities(MERGES, rows, is_whole=False), Done)
+            self._sent.update(((MERGES, pid), sha256(row)) for pid, row in rows)
+        for table in (UNSENT, INHERITED):  # These are short, and lose rows too.
+            update = BriefIdentities(table, await trio.to_thread.run_sync(self._all, table), is_whole=True)
+            if self._sent.get((table, b"")) != (digest := sha256(encode(update))):
+                await connection.ask(update, Done)
+                self._sent[table, b""] = digest
+
+    def _all(self, table: str) -> tuple[tuple[bytes, bytes], ...]:
+        return tuple(self.tables.all(table))
+
+    def _changed(self, table: str) -> list[tuple[bytes, bytes]]:
+        return [(pid, row) for pid, row in self.tables.all(table) if self._sent.get((table, pid)) != sha256(row)]
 
     def _keys(self, batches: Sequence[bytes]) -> tuple[tuple[bytes, bytes], ...]:
         found = []

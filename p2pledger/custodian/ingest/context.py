@@ -12,7 +12,7 @@ from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_rec
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
 from p2pledger.custodian.patients.reviews import ReviewRows
-from p2pledger.custodian.reads.duplicates import former_duplicates
+from p2pledger.custodian.reads.duplicates import ever_merged
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.consent.contracts import Consent
@@ -87,10 +87,11 @@ def _unconfirmed_duplicates(tables: Tables, pids: Sequence[bytes]) -> dict[bytes
 async def _hidden_by_separated(
     ledger: LedgerClient, tables: Tables, pids: Sequence[bytes]
 ) -> dict[bytes, dict[bytes, Whole]]:
-    former = await trio.to_thread.run_sync(lambda: {pid: former_duplicates(tables, pid) for pid in pids})
+    duplicates = await trio.to_thread.run_sync(lambda: {pid: ever_merged(tables, pid) for pid in pids})
     found = dict[bytes, dict[bytes, Whole]]()
-    for pid, others in former.items():
-        for other in others:
+    for pid, others in duplicates.items():
+        merged = {one.pid for one in (await patient_status(ledger, pid)).merged} if others else set()
+        for other in (one for one in others if one not in merged):
             if hidden := Whole.excluded_by(await excluding_consents(ledger, other)):
                 found.setdefault(pid, {})[other] = hidden
     return found

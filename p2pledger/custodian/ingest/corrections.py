@@ -22,7 +22,7 @@ from p2pledger.custodian.reads.chart_wholes import ChartWholes, Wholes
 from p2pledger.custodian.reads.related_classes import RelatedClasses
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT
 from p2pledger.health.fhir.editing import editable, parsed, with_links
-from p2pledger.health.fhir.kept_protection import Restricted, keep_restrictions
+from p2pledger.health.fhir.kept_protection import Restricted, keep_restrictions, keep_unreadable
 from p2pledger.health.fhir.origins import UNKNOWN, OriginResolver
 from p2pledger.health.fhir.refiled_visits import keep_protection, may_replace, visit_numbers
 from p2pledger.health.fhir.spans import ExtractedResource
@@ -101,8 +101,8 @@ class Corrections:
         found = dict[str, list[tuple[Stored, dict[str, Any]]]]()
         pids = self.pid, *self.context.merged.get(self.pid, ())
         for held in (one for pid in pids for one in last_versions(self.vault.chart(pid))):
-            if held[1].resource_type == "Encounter" and not held[1].original:
-                for number in visit_numbers(visit := self._open(held)):
+            if held[1].resource_type == "Encounter" and not held[1].original and (visit := self._open(held)):
+                for number in visit_numbers(visit):
                     found.setdefault(number, []).append((held, visit))
         return found
 
@@ -127,25 +127,30 @@ class Corrections:
         links = {urn: f"{one.resource_type}/{one.name}" for urn, one in targets if isinstance(one.name, str)}
         sent = dict(item.resource) if is_file else with_links(editable(item.data), links)
         new, authors = deepcopy(sent), origins.authors(item.resource, AUTHORS_MAX)
-        keep_restrictions(self._open(held), new, restrictions_on(held, self.context, wholes, authors))
+        stored, covered = self._open(held), restrictions_on(held, self.context, wholes, authors)
+        keep_restrictions(stored or _described(held[1]), new, covered)
+        if stored is None and held[1].media_type == FHIR_JSON:
+            keep_unreadable(held[1].resource_class, new, covered)
         if new == sent:
             return None
         data = msgspec.json.encode(new)
         return replace(item, data=item.data if is_file else data, resource=parsed(data).resource)
 
-    def _open(self, held: Stored) -> dict[str, Any]:
+    def _open(self, held: Stored) -> dict[str, Any] | None:
+        """Return a stored record, or None if it is a file or cannot be read."""
         manifest, entry = held
         if entry.media_type == FHIR_JSON:
             with suppress(Rejected):  # It is lost or damaged, and this ingest may be what replaces it.
                 stored = editable(self.vault.open_entry(manifest, entry))
                 return dict(with_links(stored, manifest.links.get(entry.index, {})))
-        return _described(entry)
+        return None
 
 
 def _described(entry: ManifestEntry) -> dict[str, Any]:
     """Describe a record by its manifest. An earlier correction may be why its visit or author is unclear."""
     unclear = [VISIT] * (entry.encounter == UNKNOWN) + [AUTHOR] * (UNKNOWN in entry.authors)
-    has_visit = entry.encounter and (entry.resource_type, entry.encounter) != ("Encounter", entry.resource_id)
+    is_own = (entry.resource_type, entry.encounter) == ("Encounter", entry.resource_id)
+    has_visit = entry.encounter and entry.encounter != UNKNOWN and not is_own
     return {
         "resourceType": "DocumentReference",
         "meta": {"tag": [{"system": SYSTEM, "code": one} for one in unclear]},

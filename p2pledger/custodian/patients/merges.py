@@ -6,6 +6,7 @@ explicit decision overrides the links, so that a link which nobody has removed y
 
 from collections.abc import Collection, Iterator, Sequence, Set
 from dataclasses import dataclass
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -15,8 +16,8 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16
 
-TABLE = "duplicates"
-UNSENT = "merges to send"
+TABLE: Final = "duplicates"
+UNSENT: Final = "merges to send"
 """The pairs whose state the chain has yet to confirm, by `Duplicate.key`."""
 _KEPT_APART = "separations lost in a restore"
 """The pairs that a replayed admission message must not merge again, by `Duplicate.key`."""

@@ -6,7 +6,7 @@ them: gateways and the custodian service apply them as if the two were merged.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from msgspec.structs import replace
 
@@ -19,7 +19,7 @@ from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16
 
 TABLE = "identity reviews"
-INHERITED = "inherited restrictions"
+INHERITED: Final = "inherited restrictions"
 """For each pid, the identities whose restrictions hold for it while their review is open."""
 SHARED = "shared identifiers"
 """For each identifier that several records list, its holder and the others."""

@@ -5,6 +5,7 @@ Nothing is opened for a patient who has excluded no visit, no record and no clas
 """
 
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -112,7 +113,7 @@ class ChartWholes:
         excluded = structs.replace(excluded, records=excluded.records | doubted)
         before = self.of(pid, excluded)
         left = _without(manifests, gone)
-        stored = [one for manifest in left for one in self._stored(manifest)]
+        stored = self._chart(left)
         after = _wholes(stored, Lineage(left), _handles_in(left), excluded)
         remaining = (one.ref for one in stored if one.ref in before and lineage.later(one.ref) is None)
         return [ref for ref in remaining if not _covers(after.get(ref, ()), before[ref])]
@@ -146,7 +147,7 @@ class ChartWholes:
 
     def _follow(self, pid: bytes, excluded: Whole, lacks_links: bool) -> tuple[Wholes, Sequence[_Stored]]:
         manifests = [*self._vault.chart(pid)]
-        stored = [one for manifest in manifests for one in self._stored(manifest)]
+        stored = self._chart(manifests)
         return _wholes(stored, Lineage(manifests), _handles_in(manifests), excluded, lacks_links=lacks_links), stored
 
     def _follow_across(
@@ -160,7 +161,7 @@ class ChartWholes:
         gone: Collection[RecordRef] = (),
     ) -> tuple[Wholes, Sequence[_Stored]]:
         manifests, others = (_without(self._vault.chart(one), gone) for one in (pid, other))
-        own, theirs = ([one for manifest in some for one in self._stored(manifest)] for some in (manifests, others))
+        own, theirs = self._chart(manifests), self._chart(others)
         handles, by_id = _handles_in(others), {(one.ties.kind, one.ties.id): one for one in theirs}
         if custodian is not None:  # The other chart's manifests lack a visit that has been erased.
             named = {encounter_name(one.entry.encounter) for one in own if one.entry.encounter}
@@ -176,6 +177,8 @@ class ChartWholes:
         stored = [*own, *(_renamed(one, taken) for one in theirs)]
         tied = with_refiled_visits([one.ties for one in stored])
         stored = [replace(one, ties=ties) for one, ties in zip(stored, tied, strict=True)]
+        if lacks_links or _has_unreadable_visit(stored):
+            stored = [*map(_with_unknown_namesake, stored)]
         found = _wholes(stored, Lineage([*manifests, *others]), handles, excluded, lacks_links=lacks_links)
         batches = {one.batch_id for one in manifests}
         stated = (ref for ref, wholes in found.items() if any(one.may_be_stated for one in wholes))
@@ -198,6 +201,16 @@ class ChartWholes:
 
         stored = [one for manifest in self._vault.chart(pid) for one in self._stored(manifest, may_be_denied)]
         return {one.ref: wholes for one in stored if (wholes := wholes_of(one))}, stored
+
+    def _chart(self, manifests: Sequence[Manifest]) -> list[_Stored]:
+        """Return a chart's records. One that has replaced a damaged version gets the links of its earlier versions."""
+        stored = [one for manifest in manifests for one in self._stored(manifest)]
+        if not any(one.ties.keeps_earlier_links for one in stored):
+            return stored
+        lineage = Lineage(manifests)
+        before = {later: one for one in stored if (later := lineage.later(one.ref))}
+        tagged = {one.ref for one in stored if one.ties.keeps_earlier_links and lineage.later(one.ref) is None}
+        return [_with_earlier(one, before) if one.ref in tagged else one for one in stored]
 
     def _stored(self, manifest: Manifest, is_wanted: Callable[[ManifestEntry], bool] = bool) -> Iterator[_Stored]:
         addresses = manifest.links
@@ -235,6 +248,28 @@ def _without(manifests: Iterable[Manifest], gone: Collection[RecordRef]) -> list
 def _by_manifest(entry: ManifestEntry) -> RecordTies:
     name, visits = entry.resource_id or "", [(Tie.VISIT, Link("Encounter", entry.encounter))] if entry.encounter else []
     return RecordTies(entry.resource_type, name, frozenset([name]), tuple(visits))
+
+
+def _with_earlier(record: _Stored, before: Mapping[RecordRef, _Stored]) -> _Stored:
+    """Add the links of a record's earlier versions, back to the one that was replaced while it was damaged."""
+    version = record
+    while version.ref in before and (version.ties.keeps_earlier_links or not version.is_readable):
+        version = before[version.ref]
+        ties = record.ties.with_earlier(version.ties)
+        record = replace(record, ties=ties, is_readable=record.is_readable and version.is_readable)
+    return record
+
+
+def _has_unreadable_visit(stored: Iterable[_Stored]) -> bool:
+    return any(one.ties.kind == "Encounter" and not one.is_readable for one in stored)
+
+
+def _with_unknown_namesake(record: _Stored) -> _Stored:
+    """Tie a visit that may have a number to an unknown visit, because a lost or damaged one may share that number."""
+    ties = record.ties
+    if ties.kind != "Encounter" or (record.is_readable and not ties.numbers):
+        return record
+    return replace(record, ties=replace(ties, links=(*ties.links, (Tie.VISIT, Link("Encounter", UNKNOWN)))))
 
 
 def _is_same(one: RecordTies, other: RecordTies) -> bool:
@@ -290,14 +325,28 @@ def _wholes(
         first, copies = lineage.first(one.moved_from or one.ref), handles.get(copies_of(one.entry), b"")
         return excluded.record_among(record_handle(first.batch_id, first.index), copies)
 
-    def by_visit(place: int) -> set[Whole]:
+    lacks_visits = lacks_links or _has_unreadable_visit(stored)
+
+    def by_known_visits(place: int) -> set[Whole]:
         in_leaf, visits = stored[place].entry.encounter or UNKNOWN, graph.visits(place)
         found = excluded.visits_among(handles.get(encounter_name(x), b"") for x in {in_leaf, *visits} - {UNKNOWN})
         if stored[place].entry.encounter == UNKNOWN and UNKNOWN in visits and excluded.encounters:
             found.add(Whole(excluded.encounters).in_doubt(is_corrected=graph.is_corrected(place)))
-        if lacks_links and UNKNOWN in visits and excluded.encounters:  # A lost visit may be part of a hidden stay.
-            found.add(Whole(excluded.encounters).by_lost_link())
+        if UNKNOWN in visits and excluded.encounters and (lacks_visits or not stored[place].is_readable):
+            found.add(Whole(excluded.encounters).by_lost_link())  # It may be a hidden visit, or a part of one.
         return found
+
+    of_wards = defaultdict[str | None, set[Whole]](set)
+    for place, one in enumerate(stored):
+        if one.ties.kind == "Encounter":
+            of_wards[one.entry.encounter] |= by_known_visits(place)
+
+    def by_visit(place: int) -> set[Whole]:
+        """A manifest names only the stay, so a record that cannot be read may belong to any of its wards."""
+        one, found = stored[place], by_known_visits(place)
+        if one.is_readable or one.ties.kind == "Encounter":
+            return found
+        return found | {whole.by_lost_link() for whole in of_wards[one.entry.encounter] - found}
 
     marks = graph.hidden_with(by_name, by_visit, lambda one: one.is_in_doubt)
     if lacks_links:

@@ -33,11 +33,13 @@ def latest_duplicates(tables: Tables, pid: bytes, on_chain: Sequence[Merge] | No
     return tables.read_despite_outage(read)
 
 
-def former_duplicates(tables: Tables, pid: bytes) -> list[bytes]:
-    """Return the identities that have been separated from a patient. This call blocks."""
+def ever_merged(tables: Tables, pid: bytes) -> list[bytes]:
+    """Return a patient's present and former duplicates. This call blocks.
+
+    Only the chain can tell them apart, because the database does not learn of a merge that she has undone herself.
+    """
     with tables.reading() as rows:
-        merges = MergeRows(rows)
-        return [one for one in merges.ever_merged(pid) if one not in merges.group(pid)]
+        return MergeRows(rows).ever_merged(pid)
 
 
 def with_duplicates(tables: Tables, system: str, values: Sequence[str]) -> tuple[str, ...]:

@@ -19,7 +19,7 @@ from p2pledger.custodian.ingest.exclusions import names_records
 from p2pledger.custodian.patients.link_lookups import linked_with
 from p2pledger.custodian.patients.merges import MergeRows
 from p2pledger.custodian.patients.reviews import ReviewRows
-from p2pledger.custodian.reads.deciding_state import NOBODY, asked_consents, copied_chain, own_consents
+from p2pledger.custodian.reads.deciding_state import NOBODY, asked_consents, copied_chain
 from p2pledger.custodian.reads.external_readers import ReaderDirectory
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health import state_keys
@@ -102,7 +102,7 @@ class ReaderJudge:
         if isinstance(judge.chain, AskedChain) and judge.unconfirmed:
             judge = replace(judge, chain=replace(judge.chain, proxy_rows=await _proxy_rows(ledger, account, judge)))
         former = (one for one in ever_merged if all(one != each.pid for each in held.identities))
-        separated = [hospital_rule(await own_consents(ledger, x), names_on(await cards.of(x))) for x in former]
+        separated = [hospital_rule(await _consents(ledger, chain, x), names_on(await cards.of(x))) for x in former]
         return ReaderJudge(ledger, judge, who, all_cards, separated)
 
     @property
@@ -181,6 +181,13 @@ class ReaderJudge:
 def _has_both(pid: bytes, account: AccountKey, state: StateView) -> bool:
     has_patient = pid == NOBODY or custodian_of(pid, state) is not None
     return has_patient and directory.key_owner(account, state) is not None
+
+
+async def _consents(ledger: LedgerClient, chain: CopiedChain | None, pid: bytes) -> PatientConsents:
+    """Return any patient's consents. A failover replica's copy of the state lacks the custodian's patients."""
+    if chain is not None and custodian_of(pid, chain.state) is not None:
+        return chain.consents(pid, (), ledger.time.now_ms())
+    return await asked_consents(ledger, pid, ())
 
 
 def _stored(tables: Tables, pid: bytes) -> tuple[list[bytes], list[bytes], list[ConsentCard]]:

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from p2pledger.health.fhir.code_tables import codings
 from p2pledger.health.fhir.compartments import ResourceClass, further_classes
-from p2pledger.health.fhir.correction_tags import VISIT, corrections_of
+from p2pledger.health.fhir.correction_tags import LINKS, VISIT, corrections_of
 from p2pledger.health.fhir.inheritance import Link, RecordLinks, links, links_in, spread_to_heirs, steps_from_referrer
 from p2pledger.health.fhir.origins import UNKNOWN, visit_references
 from p2pledger.health.fhir.refiled_visits import visit_numbers
@@ -44,6 +44,8 @@ class RecordTies:
     """Its `further_classes`."""
     numbers: tuple[str, ...] = ()
     """Its `visit_numbers`."""
+    keeps_earlier_links: bool = False
+    """Whether it has replaced a damaged version, so that `with_earlier` applies."""
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordTies":
@@ -55,9 +57,28 @@ class RecordTies:
         others += (*origin_ties(kind, item.derived(links)), *_members(item))
         found = dict.fromkeys((*visits, *(one for one in others if not visits or one[0] not in _IN_PLACE_OF_VISIT)))
         is_lasting = any(code == "problem-list-item" for _, code in codings(resource.get("category")))
-        names, is_corrected = item.derived(RecordLinks.of).names, VISIT in corrections_of(resource)
-        classes, numbers = further_classes(resource), (*sorted(visit_numbers(resource)),)
-        return RecordTies(kind, str(resource.get("id")), names, (*found,), is_lasting, is_corrected, classes, numbers)
+        return RecordTies(
+            kind,
+            str(resource.get("id")),
+            item.derived(RecordLinks.of).names,
+            (*found,),
+            is_lasting,
+            is_corrected=VISIT in corrections_of(resource),
+            classes=further_classes(resource),
+            numbers=(*sorted(visit_numbers(resource)),),
+            keeps_earlier_links=LINKS in corrections_of(resource),
+        )
+
+    def with_earlier(self, earlier: "RecordTies") -> "RecordTies":
+        """Add what an update would have kept of an earlier version. A visit that this one names replaces that one's."""
+        has_visit = any(one.name != UNKNOWN for one in self.targets(Tie.VISIT))
+        kept = (one for one in earlier.links if not has_visit or one[0] not in (Tie.VISIT, *_IN_PLACE_OF_VISIT))
+        return replace(
+            self,
+            names=self.names | earlier.names,
+            links=(*dict.fromkeys((*self.links, *kept)),),
+            numbers=(*sorted({*self.numbers, *earlier.numbers}),),
+        )
 
     def targets(self, *ties: Tie) -> list[Link]:
         """Return the references of these kinds."""

@@ -10,12 +10,14 @@ from p2pledger.health.fhir.spans import Resource
 
 SYSTEM = "urn:p2pledger:corrected"
 VISIT, AUTHOR = "visit", "author"
+LINKS = "links"
+"""The record has replaced a damaged version, whose links it could not keep. Those of its earlier versions count."""
 _MONTH = r"([1-9][0-9]{3}(?:0[1-9]|1[0-2]))"
 _MONTHS = re.compile(f"{_MONTH}-{_MONTH}")
 
 
 def corrections_of(resource: Resource) -> list[str]:
-    """Return the codes of a record's tags: VISIT, AUTHOR, or its former months as `YYYYMM-YYYYMM`."""
+    """Return the codes of a record's tags: VISIT, AUTHOR, LINKS, or its former months as `YYYYMM-YYYYMM`."""
     meta = resource.get("meta")
     if not isinstance(meta, dict) or not isinstance(tags := meta.get("tag"), list):
         return []

@@ -9,7 +9,7 @@ from typing import Any
 
 from p2pledger.health.fhir.clinical_dates import months_of
 from p2pledger.health.fhir.compartments import class_of, further_classes
-from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT, corrections_of
+from p2pledger.health.fhir.correction_tags import AUTHOR, LINKS, SYSTEM, VISIT, corrections_of
 from p2pledger.health.fhir.inheritance import VISITS, identifiers_of, links_in, passes_labels
 from p2pledger.health.fhir.kept_marks import as_former, transfer_marks
 from p2pledger.health.fhir.origins import author_references, visit_references
@@ -62,7 +62,7 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
         new["category"] = [*kept, *(one for one in listed(new, "category") if one not in kept)]  # The first counts.
     if restricted.by_former_duplicate:
         _keep_visit_unless_replaced(stored, new)
-    if restricted.by_visit or restricted.by_record or VISIT in codes:
+    if (restricted.by_visit or restricted.by_record or VISIT in codes) and not _is_described(stored, new):
         if _drops_name(stored, new):  # Its parts may name it by that number, and a visit may be filed again under it.
             keep_numbers(stored, new)
         for name in _links(stored):
@@ -72,16 +72,18 @@ def keep_restrictions(stored: Resource, new: dict[str, Any], restricted: Restric
                 _keep_omitted(stored, new, [name])
 
 
+def _is_described(stored: Resource, new: Resource) -> bool:
+    """Return whether the stored record is lost, and described by its manifest in elements that the new one lacks."""
+    return bool(stored["resourceType"] != new["resourceType"])
+
+
 def _keep_visit_unless_replaced(stored: Resource, new: dict[str, Any]) -> None:
     """Keep the stored visit, unless the new version names a visit by its id or number. A mere text names none."""
     if any(one.get("reference") or one.get("identifier") for one in visit_references(new)):
         return
-    if stored["resourceType"] != new["resourceType"]:  # The stored record is lost, and described by its manifest.
+    if _is_described(stored, new):
         if _visits(stored):
-            raise InvalidInput(
-                f"{new['resourceType']}/{new.get('id')} names no visit, but replaces a damaged record whose visit a "
-                "former duplicate may hide. Run 'p2pledger vault repair' first, or name the record's visit"
-            )
+            keep_in_doubt(new)
         return
     keep_visit(stored, new)
     if stored["resourceType"] == "DocumentReference":
@@ -96,6 +98,20 @@ def _keep_visit_unless_replaced(stored: Resource, new: dict[str, Any]) -> None:
 def keep_in_doubt(new: dict[str, Any]) -> None:
     """Have a record withheld in doubt for as long as the patient hides any visit. Raises InvalidInput."""
     _keep_tags(new, [VISIT])
+
+
+def keep_unreadable(stored_class: str, new: dict[str, Any], restricted: Restricted) -> None:
+    """Have the links of a damaged version count for the record that replaces it.
+
+    Raise InvalidInput if it would leave a hidden class, because the stored category cannot be kept.
+    """
+    if restricted.by_class and class_of(new) != stored_class:
+        raise InvalidInput(
+            f"{new['resourceType']}/{new.get('id')} changes the category of a damaged record, which a restriction "
+            "covers. Run 'p2pledger vault repair' first, or leave the category as it was"
+        )
+    if restricted.by_visit or restricted.by_record:
+        _keep_tags(new, [LINKS])
 
 
 def is_cancelled_visit(resource: Resource) -> bool:

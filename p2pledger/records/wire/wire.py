@@ -4,7 +4,7 @@ Readers fetch the records of an allowed access. Custodians store replicas with e
 own. As at a node, many people can share one connection (`health.wire.api.InNameOf`).
 """
 
-from typing import Annotated, TypeAlias
+from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta
 
@@ -88,6 +88,9 @@ class EraseCopies(Record, frozen=True, tag=380):
     """The signed order, as `erase run --order-to` writes it."""
 
 
+IdentityTable: TypeAlias = Literal["duplicates", "merges to send", "inherited restrictions"]
+
+
 class StandInTerms(Record, frozen=True, tag=70):
     """Ask the holder to act as a failover replica for the calling custodian, on these terms. Reply: TermsReply."""
 
@@ -102,6 +105,18 @@ class BriefCards(Record, frozen=True, tag=71):
     """Give a failover replica consent cards, as (pid, the patient's row in the custodian's database). Reply: Done."""
 
     rows: tuple[tuple[Bytes16, bytes], ...]
+
+
+class BriefIdentities(Record, frozen=True, tag=74):
+    """Give a failover replica rows of the custodian's database that tell who may be whose duplicate. Reply: Done.
+
+    Release 0.4.0 answers E_FORMAT.
+    """
+
+    table: IdentityTable
+    rows: tuple[tuple[bytes, bytes], ...]
+    is_whole: bool
+    """Whether the table has no other rows."""
 
 
 class BriefKeys(Record, frozen=True, tag=72):
@@ -126,7 +141,7 @@ class AskStandIn(Record, frozen=True, tag=73):
     question: ReaderQuestion
 
 
-Briefing: TypeAlias = StandInTerms | BriefCards | BriefKeys
+Briefing: TypeAlias = StandInTerms | BriefCards | BriefIdentities | BriefKeys
 CopyQuestion: TypeAlias = PutObject | GetObject | ListNames | Prove | DeleteObject
 """The requests with which custodians manage their replicas."""
 Question: TypeAlias = (

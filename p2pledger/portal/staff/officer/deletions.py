@@ -12,7 +12,7 @@ from p2pledger.custodian.erasure.decision import ErasureDecider, awaits_repair_n
 from p2pledger.custodian.erasure.letters import ErasureLetters, erasure_of
 from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.commit import register_holders
-from p2pledger.custodian.reads.duplicates import former_duplicates
+from p2pledger.custodian.reads.duplicates import ever_merged
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.health.records.erasure import Erasure
 from p2pledger.health.vocabulary import ErasureBasis
@@ -147,6 +147,6 @@ class Deletions:
             lambda pid: trio.from_thread.run(hidden_now, ledger, pid),
             lambda pid: trio.from_thread.run(merged_now, ledger, pid),
             lambda pid: trio.from_thread.run(awaits_repair_now, ledger, lost, pid),
-            partial(former_duplicates, self.employer.tables),
+            partial(ever_merged, self.employer.tables),
             self.employer.wallet().custodian,
         )

@@ -11,7 +11,7 @@ from p2pledger.custodian.reads.access_preview import AccessPreview
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.fhir.sensitivity import coding_of
 from p2pledger.primitives.errors import InvalidInput, Unavailable
-from tests.unit.custodian.reads.test_chart_wholes import by_ingest, without
+from tests.unit.custodian.reads.test_chart_wholes import by_ingest
 from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.disclosure.test_upstream_consents import to
 from tests.unit.gateway.enrolling import hospital_in, person
@@ -180,12 +180,6 @@ async def test_an_update_or_erasure_in_a_vault_uncovers_nothing(tmp_path: Path) 
             with pytest.raises(InvalidInput, match="were once merged"):
                 await erase(vault, tmp_path, name, pid=PIDS[holder])
         without_visit = under("twin", "Observation/by-id", status="amended")
-        entries = (x for one in vault.hospital.ward.vault.chart(PIDS["twin"]) for x in one.entries)
-        with (
-            without(vault, next(one.object for one in entries if one.fhir_id == "by-id")),
-            pytest.raises(InvalidInput, match="replaces a damaged record"),
-        ):
-            await by_ingest(vault, without_visit, "twin", PIDS["twin"])
         await by_ingest(vault, without_visit, "twin", PIDS["twin"])
         assert shown(await vault.ask("GET", "Observation?patient=twin")) == {"pulse", "unclear"}
         await _check_updates(partial(vault.ask, who="feed", scope="system/*.cu"), partial(vault.ask, "GET"))

@@ -17,7 +17,7 @@ from p2pledger.custodian.erasure.versions import ErasurePlans
 from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.stay_copies import StayCopies
-from p2pledger.custodian.reads.duplicates import former_duplicates
+from p2pledger.custodian.reads.duplicates import ever_merged
 from p2pledger.custodian.service.database import Tables
 from p2pledger.health.fhir.sensitivity import coding_of
 from p2pledger.primitives.errors import Code, InvalidInput
@@ -116,7 +116,7 @@ async def erase(vault: VaultPlace, folder: Path, name: str, remaining: int = 0, 
         lambda x: run(hidden_now, ledger, x),
         lambda x: run(merged_now, ledger, x),
         lambda x: run(awaits_repair_now, ledger, vault.hospital.dispatcher.lost, x),
-        lambda x: former_duplicates(vault.hospital.dispatcher.lost.tables, x),
+        lambda x: ever_merged(vault.hospital.dispatcher.lost.tables, x),
         CUSTODIAN,
     )
     assert len(await trio.to_thread.run_sync(decider.remaining_copies, letter)) == remaining

@@ -39,7 +39,7 @@ from p2pledger.gateway.hints import Hints
 from p2pledger.gateway.operations.subscription_store import SubscriptionStore
 from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.writes.feeds import Feeds
-from p2pledger.health.fhir.correction_tags import AUTHOR, VISIT, corrections_of, former_months
+from p2pledger.health.fhir.correction_tags import AUTHOR, LINKS, VISIT, corrections_of, former_months
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.erasure import ErasedPart
 from p2pledger.home.config import load_config
@@ -281,4 +281,5 @@ def test_the_marks_in_records_and_leases_keep_their_spelling():
     tags = [{"system": "urn:p2pledger:corrected", "code": code} for code in ("visit", "author", "202601-202603")]
     record = {"meta": {"tag": tags}}
     assert (corrections_of(record)[:2], former_months(record)) == ([VISIT, AUTHOR], (202601, 202603))
+    assert LINKS == "links"
     assert UNNAMED == b"p2pl/unnamed/1\0\0"
