@@ -29,6 +29,7 @@ LONG_RUN = {"ward": 300, "vault-ward": 80} | {
     "crowd": 8,
     "partners": 4,
     "damaged-vault": 4,
+    "lost-links": 4,
     "long-partner": 2,
     "sequels": 8,
     "feed": 8,

@@ -37,6 +37,7 @@ from tests.privacy.generators.scenes import (
     logbook,
     long_chart,
     long_partner,
+    lost_links,
     night_shift,
     partners,
     protection,
@@ -69,7 +70,7 @@ SCENES |= {"failing-server": failing_server, "bad-files": bad_files, "hung": hun
 SCENES |= {"letters": letters, "retries": retries, "transfers": transfers, "desks": desks}
 SCENES |= {"interfaces": interfaces, "interruptions": interruptions}
 SCENES |= {"half-answers": half_answers, "strays": strays, "cohorts": cohorts, "short-pages": short_pages}
-SCENES |= {"sequels": sequels, "broken-lookups": broken_lookups, "last-minute": last_minute}
+SCENES |= {"sequels": sequels, "broken-lookups": broken_lookups, "last-minute": last_minute, "lost-links": lost_links}
 
 
 def generate(mode: str, seed: int) -> Case:

@@ -16,6 +16,7 @@ from p2pledger.demo.issuer import Issuer
 from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.home.layout import STATE_COPIES
+from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.service.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.wallet.keyring import Persona
 from tests.peers.vendors.mocks import MOCKS
@@ -138,8 +139,14 @@ class Installation:
                 consent = next(one for one in before.consents if one.number == number)
                 await (await self._enrolled(consent.chart)).revoke(consent)
             case steps.Store(records, sent) if sent:
-                await self.custodians[OURS].ingest(records[0].chart, [*map(self.resource, sent)])
-                self.note_places(records)
+                try:
+                    await self.custodians[OURS].ingest(records[0].chart, [*map(self.resource, sent)])
+                except (InvalidInput, Unavailable):
+                    if not change.may_be_refused:
+                        raise
+                    self.state = before
+                else:
+                    self.note_places(records)
             case steps.Store() | steps.Relabel():
                 await self._store(self.state.records[len(before.records) :])
             case steps.Join(merge, is_unsent=True):

@@ -29,6 +29,7 @@ _LISTS = ("result", "hasMember", "derivedFrom", "focus", "basedOn", "imagingStud
 _PATHS = {
     **{element: f"{element}[]" for element in (*_LISTS, "target", "report", "authorizingPrescription")},
     "Observation.partOf": "partOf[]",
+    "identifier": "identifier[]",
     "media": "media[].link",
     "extension": "extension[].valueReference",
     "author": "recorder",
@@ -164,7 +165,8 @@ def _reference(link: Link, server: str) -> Resource:
     if link.element == "file":
         return {"contentType": "text/plain", "url": address}
     if link.by == "number":
-        return {"type": kind, "identifier": {"system": NUMBERS, "value": Record(kind, name, None).number}}
+        number = {"system": NUMBERS, "value": Record(kind, name, None).number}
+        return number if link.element == "identifier" else {"type": kind, "identifier": number}
     return {"reference": address + "/_history/1" * (link.by == "version")}
 
 

@@ -178,7 +178,9 @@ class Access(Labelling):
         return min(EITHER, max(self.shares(caller, record).values())) if is_let_in else verdict
 
     def without_closing(self, record: Record) -> "Access":
-        """Return the rules without the exclusions that a merge widens to a record's whole chart."""
+        """Return the rules without the exclusions that reach a record from another chart, by a merge or despite its end."""
+        if any(chart == record.chart for chart, _ in self.state.former_duplicates):
+            return Access(replace(self.state, separations=())).without_closing(record)
         others, kinds = self.identities(record.chart)[1:], ("visit", "record", "author", "class")
         closing = [x for x in self.state.consents if x.chart in others and x.excludes and x.excludes.kind in kinds]
         consents = tuple(replace(one, excludes=None) if one in closing else one for one in self.state.consents)
@@ -254,7 +256,14 @@ class Access(Labelling):
             return NO
         permitted = (self._permits(caller, one, record, labels) for one in self.bases(caller, record.chart))
         denied = (self.denies(caller, one, record, labels) for one in self.restrictions(caller, record.chart))
-        return min(max(permitted, default=NO), max(denied, default=NO).negated)
+        tied = (self._is_hidden_with(one, record) for one in self.former_exclusions(caller, record.chart))
+        return min(max(permitted, default=NO), max(denied, default=NO).negated, max(tied, default=NO).negated)
+
+    def former_exclusions(self, caller: Caller, chart: str | None) -> list[Selection]:
+        """Return the visits and records that a chart's former duplicates hide from this reader."""
+        others = sorted(other for one, other in self.state.former_duplicates if one == chart)
+        found = (one.excludes for other in others for one in self.restrictions(caller, other))
+        return [one for one in found if one and one.kind in ("visit", "record")]
 
     def is_against_policy(self, caller: Caller, labels: frozenset[str]) -> bool:
         policy, staff = self.state.policy, self.state.staff
@@ -464,7 +473,8 @@ class Access(Labelling):
             case "record":
                 return Verdict.of(record.name == some.value)
             case "visit":
-                return self._leads_to(record, ("encounter", "partOf"), some.value, is_exclusion=is_exclusion)
+                elements = ("encounter", "partOf", "identifier")
+                return self._leads_to(record, elements, some.value, is_exclusion=is_exclusion)
         assert some.kind == "author", some
         if record.name == some.value or record.type == "PractitionerRole":
             return EITHER  # Only in a vault are these part of a chart.

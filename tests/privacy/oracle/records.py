@@ -46,7 +46,10 @@ class Link:
     """A reference to another record, which need not exist."""
 
     element: str
-    """The FHIR element, or `author`, `encounter` or `file` for whichever element the type has for that."""
+    """The FHIR element, or `author`, `encounter` or `file` for whichever element the type has for that.
+
+    With `identifier`, a visit has the target's number beside its own, so it is that visit, filed again.
+    """
     target: str
     """`Type/id`."""
     by: Literal["id", "number", "url", "version"] = "id"

@@ -1,7 +1,7 @@
 """Everything that decides an answer at one moment of a case."""
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Literal, get_args
 
@@ -151,6 +151,8 @@ class State:
     """Whether the present outage began while a service was stopped, which then cannot know what it has missed."""
     unseen: frozenset[Record] = frozenset()
     """The versions that have arrived since the label lookups that an answer shares."""
+    separations: tuple[Merge, ...] = field(default=(), compare=False)
+    """The merges that the desk has undone. They matter only by way of `former_duplicates`."""
 
     @cached_property
     def current(self) -> dict[str, Record]:
@@ -161,11 +163,21 @@ class State:
     def staff(self) -> dict[str, Employee]:
         return STAFF | dict(self.changed_staff)
 
+    @cached_property
+    def former_duplicates(self) -> frozenset[tuple[str, str]]:
+        """The pairs of separated charts that a record still ties together, each in both orders."""
+        if not self.separations:
+            return frozenset()
+        ties = {(one.chart, self.current[x].chart) for one in self.records for x in one.targets() if x in self.current}
+        pairs = [(one.survivor, one.duplicate) for one in self.separations]
+        return frozenset(x for pair in pairs if ties & {pair, pair[::-1]} for x in (pair, pair[::-1]))
+
     @property
     def rights(self) -> tuple:
         """Everything, apart from the records, that decides who may see what."""
         people = self.departed, self.changed_staff, self.suspended, self.carers
-        return self.charts, self.consents, self.revoked, self.merges, self.has_expired, self.policy, *people
+        identities = self.charts, self.merges, self.former_duplicates
+        return *identities, self.consents, self.revoked, self.has_expired, self.policy, *people
 
     def chart(self, name: str | None) -> Chart | None:
         return next((one for one in self.charts if one.id == name), None)

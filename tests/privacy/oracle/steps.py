@@ -35,6 +35,8 @@ class Store:
     records: tuple[Record, ...]
     sent: tuple[Record, ...] = ()
     """What a vault ingests instead of these next versions. Whatever protected the records must still hold."""
+    may_be_refused: bool = False
+    """Whether a damaged vault may refuse that ingest, which then stores nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,9 +192,9 @@ def applied(state: State, change: Change) -> State:
             return replace(state, merges=(*state.merges, merge))
         case Part(number):
             kept = (one for one in state.merges if one.number != number or one.how != "desk")
-            return replace(
-                state, merges=tuple(replace(x, has_vanished=x.has_vanished or x.number == number) for x in kept)
-            )
+            merges = tuple(replace(x, has_vanished=x.has_vanished or x.number == number) for x in kept)
+            undone = (one for one in state.merges if one.number == number and one.how == "desk")
+            return replace(state, merges=merges, separations=(*state.separations, *undone))
         case Depart(subject):
             return replace(state, departed=state.departed | {subject})
         case Employ(subject, row):

@@ -224,7 +224,8 @@ def _closed_by_merge(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """A merge can close more than she has named. The answer must then say that ordinary records are missing."""
     query, caller, views = exchange.ask.query, exchange.ask.caller, judge.views(exchange)
     is_plain = isinstance(query, queries.Search | queries.Everything) and not getattr(query, "join", None)
-    if not (is_plain and exchange.state.merges and exchange.status == 200) or _has_warning(exchange):
+    was_merged = exchange.state.merges or exchange.state.former_duplicates
+    if not (is_plain and was_merged and exchange.status == 200) or _has_warning(exchange):
         return
     for record in (one for one, need in judge.matches(exchange).items() if need is DUE and _can_warn(exchange, one)):
         is_withheld = record.chart and judge.verdict(exchange, record) is NO and not views[-1].labels(record).possible

@@ -116,6 +116,8 @@ def _are_open(oracle: Oracle, caller: Caller, *charts: str) -> bool:
 def _is_spared(state: State, record: Record, caller: Caller) -> bool:
     """Return whether no part that this record needs is down."""
     settings, down = state.settings, state.outages
+    if _is_in_doubt(state, record, caller):
+        return False
     if down & DAMAGE and down - DAMAGE:
         return all(_is_spared(replace(state, outages=one), record, caller) for one in (down & DAMAGE, down - DAMAGE))
     if down <= DAMAGE and down:
@@ -134,6 +136,29 @@ def _is_spared(state: State, record: Record, caller: Caller) -> bool:
         return is_copied and _is_unrestricted(state, record, caller)
     is_found = record.site == OURS or caller.purpose == "BTG" or not settings.finds_by_identifier
     return not down or (is_found and any(SPARED_SITES.get(one) == record.site for one in down))
+
+
+def _is_in_doubt(state: State, record: Record, caller: Caller) -> bool:
+    """Return whether a link that cannot be read may tie an intact record to what she or a former duplicate hides.
+
+    No link can hide a Patient, or an allergy that names no visit. Breaking the glass needs no links.
+    """
+    if caller.purpose == "BTG":
+        return False
+    former = {other for one, other in state.former_duplicates if one == record.chart}
+    hiding = {one.chart for one in state.consents if one.excludes and one.excludes.kind in ("visit", "record")}
+    damaged = {one.chart for one in state.records if (one.id, one.version) in state.settings.fragile}
+    if "altered manifests" in state.outages and former & hiding & damaged:
+        return True  # Such a manifest may list anything.
+    if record.type in ("Patient", "AllergyIntolerance") and not record.links:
+        return False
+    if "unchecked restore" in state.outages:  # Any chart may lack a batch.
+        damaged = {one.id for one in state.charts}
+    if former & hiding:
+        is_at_replica = state.settings.has_replica and "other member" in state.outages and record.site == THEIRS
+        return is_at_replica or bool(state.outages & DAMAGE and damaged & {record.chart, *former})
+    lacks_batch = bool(state.outages & {"lost batches", "unchecked restore"}) and record.chart in damaged
+    return lacks_batch and record.chart in hiding and record.type != "Encounter" and not record.targets("encounter")
 
 
 def _is_unrestricted(state: State, record: Record, caller: Caller) -> bool:
@@ -220,7 +245,8 @@ def _concealed(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     is_simple = is_unmerged and len(charts) == 2
     is_simple &= not any(one.excludes or one.only for one in state.consents if one.chart in charts.values())
     damaged = {one.chart for one in state.records if (one.id, one.version) in state.settings.fragile}
-    are_closed = all(oracle.is_closed(caller, one) for one in damaged.intersection(charts.values()))
+    needed = {*charts.values(), *(other for one, other in state.former_duplicates if one in charts.values())}
+    are_closed = all(oracle.is_closed(caller, one) for one in damaged & needed)
     if "lost or damaged" in exchange.text and is_unmerged and are_closed:
         yield Finding("nothing forbidden", "damage tells of a closed chart", exchange)
     if is_simple and not state.outages and isinstance(exchange.query, queries.Search) and exchange.status == 200:
