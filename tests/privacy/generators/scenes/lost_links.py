@@ -17,8 +17,12 @@ from tests.privacy.oracle.steps import Fail, Join, Part, Restart, Store, Wait
 
 _FILE_LOSSES = ("lost files", "altered files")
 _LOSSES = (*_FILE_LOSSES, "lost batches", "unchecked restore", "altered manifests")
+_ALONE = "gus"
+"""He was never merged."""
 _PAIRS = (("ann", "twin"), ("eva", "double"))
-"""The first of each pair hides something. Ann's chart is damaged, and so is that of Eva's former duplicate."""
+"""The first of each pair hides something, and the second is her former duplicate."""
+_DAMAGED = ("ann", "double")
+"""The chart of each pair that the losses hit."""
 _BRIEFING = Wait(6)
 
 _Chain = Sequence[tuple[str, str]]
@@ -34,7 +38,7 @@ _CHAINS: tuple[_Chain, ...] = (
 
 @dataclass(frozen=True)
 class _Filed:
-    """A chart's hidden records that have links, and those of its records that each loss hits."""
+    """The hidden records that have links and are yet to be written again, and the records that each loss hits."""
 
     linked: list[Record]
     fragile: list[Record]
@@ -45,15 +49,16 @@ def generate(random: Random, seed: int) -> Stage:
 
 
 def _damaged(random: Random, seed: int) -> Stage:
-    patients = ("gus", *(one for pair in _PAIRS for one in pair))
+    patients = (_ALONE, *(one for pair in _PAIRS for one in pair))
     stage = Stage(random, settings_for(random, mode="vault", is_narrow=False, has_source=True), patients)
     for patient in patients:
         _add_own_records(stage, patient)
-    charts = [_file_alone(stage, "gus")]
-    for pair, damaged, hides in zip(_PAIRS, ("ann", "double"), ("visit", "record" if seed % 4 == 3 else "visit")):
+    charts = [_file_alone(stage, _ALONE)]
+    for pair, damaged in zip(_PAIRS, _DAMAGED, strict=True):
+        hides = "record" if seed % 4 == 3 and damaged == pair[1] else "visit"
         filed, merge = _file_merged(stage, pair, damaged, hides)
         stage.do(Part(merge))
-        _hide_at_last(stage, pair[0], hides)
+        _hide_once(stage, pair[0], hides)
         charts.append(filed)
     _make_fragile(stage, charts)
     stage.do(A_SECOND)
@@ -64,10 +69,10 @@ def _damaged(random: Random, seed: int) -> Stage:
         stage.do(Fail(loss), A_SECOND)
         for chart in charts:
             _write(stage, chart, loss)
-        stage.ask(DOCTOR, *map(Everything, ("gus", "twin", "double")), results(random.choice(["ann", "eva"])))
+        stage.ask(DOCTOR, *map(Everything, (_ALONE, "twin", "double")), results(random.choice(["ann", "eva"])))
         former = random.choice(["twin", "double"])
         stage.ask(*random.choice([(GLASS, Everything(former)), (DOCTOR, Export("patient", (former,)))]))
-    stage.do(Fail(None), A_SECOND)
+    stage.do(Fail(None), Restart(), A_SECOND)  # What was withheld in doubt returns only with a new access.
     stage.ask(DOCTOR, *map(Everything, patients))
     stage.do(Restart(services=("gateway", "custodian")))
     stage.ask(DOCTOR, *map(Everything, patients))
@@ -83,10 +88,10 @@ def _replica(random: Random) -> Stage:
         stage.add("Observation", patient)
         _add_own_records(stage, there(patient))
     charts = []
-    for (hider, other), damaged in zip(_PAIRS, ("ann", "double"), strict=True):
+    for (hider, other), damaged in zip(_PAIRS, _DAMAGED, strict=True):
         filed, merge = _file_merged(stage, (there(hider), there(other)), there(damaged), "visit")
         stage.do(*[Part(merge)] * (hider == "ann"))
-        _hide_at_last(stage, there(hider), "visit")
+        _hide_once(stage, there(hider), "visit")
         charts.append(filed)
     _make_fragile(stage, charts)
     stage.do(_BRIEFING)
@@ -130,7 +135,7 @@ def _file_alone(stage: Stage, chart: str) -> _Filed:
     random, visit = stage.random, stage.new("Encounter", chart)
     chains = [_chain(stage, one, visit, [chart]) for one in (*_CHAINS, _CHAINS[0])]
     fragile = [random.choice([one for one in chain if one.links]) for chain in chains[:-1]]
-    fragile.append(chains[-1][1])  # A panel is the one record that neither names the visit nor is the end of a chain.
+    fragile.append(chains[-1][1])  # A panel, whose manifest tells neither its visit nor its member.
     records = [visit, *(one for chain in chains for one in chain)]
     _store(stage, records, fragile)
     stage.grant(chart, excludes=Selection("visit", visit.name))
@@ -153,10 +158,10 @@ def _file_merged(stage: Stage, pair: tuple[str, str], damaged: str, hides: str) 
     fragile = [visit if damaged == hider else reported[1], *random.sample(linked, 1 if damaged == hider else 3)]
     _store(stage, [one for one in records if one.chart == hider], fragile)
     if random.random() < 0.3:
-        _hide_at_last(stage, hider, hides)
+        _hide_once(stage, hider, hides)
     _store(stage, [one for one in records if one.chart == other], fragile)
     hidden = records if hides == "visit" else reported
-    return _Filed([one for one in hidden if one.links and one.chart == other], fragile), merge.number
+    return _Filed([one for one in hidden if one.links], fragile), merge.number
 
 
 def _store(stage: Stage, records: Sequence[Record], fragile: Sequence[Record]) -> None:
@@ -165,7 +170,7 @@ def _store(stage: Stage, records: Sequence[Record], fragile: Sequence[Record]) -
     stage.do(*(Store(one) for one in stage.random.sample(batches, 2) if one))
 
 
-def _hide_at_last(stage: Stage, chart: str, kind: str) -> None:
+def _hide_once(stage: Stage, chart: str, kind: str) -> None:
     """Hide the visit or the report that was filed during the merge, unless she has done that already."""
     state, wanted = stage.script.state, "Encounter" if kind == "visit" else "DiagnosticReport"
     if not any(one.chart == chart for one in state.consents):
@@ -181,27 +186,30 @@ def _make_fragile(stage: Stage, charts: Sequence[_Filed]) -> None:
 # Writes
 
 
-def _write(stage: Stage, chart: _Filed, loss: str) -> None:
-    """Send a damaged record and an intact one again, with other links. One is ingested, and a source updates the other."""
-    random = stage.random
-    damaged = [one for one in chart.linked if one in chart.fragile]
-    intact = [one for one in chart.linked if one not in chart.fragile]
-    chosen = [*damaged[-1:], *random.sample(intact, min(1, len(intact)))]
-    if loss not in _FILE_LOSSES:
+def _write(stage: Stage, filed: _Filed, loss: str) -> None:
+    """Send some hidden records again with other links: a damaged one and an intact one, in both ways.
+
+    No record is written twice, because the generator cannot know whether a damaged vault has stored the first write.
+    """
+    random, is_file_loss = stage.random, loss in _FILE_LOSSES
+    damaged = [one for one in filed.linked if one in filed.fragile]
+    intact = [one for one in filed.linked if one not in filed.fragile]
+    if is_file_loss:
+        ingested, updated = damaged[-2:], random.sample(intact or damaged[:-2], bool(intact or damaged[:-2]))
+    else:
+        chosen = [*damaged[:1] * (loss != "altered manifests"), *random.sample(intact, bool(intact))]
         random.shuffle(chosen)
-    for old, is_ingested in zip(chosen, (True, False), strict=False):
-        sent = _relinked(stage, old)
-        if is_ingested:
-            chart.linked.remove(old)  # The generator cannot know whether the next version is stored.
-            stage.do(Store((replace(old, version=2),), (replace(sent, version=2),), may_be_refused=True))
-        else:
-            chart.linked.remove(old)
-            stage.ask(PROGRAM, Update(old, how="put by etag", sent=sent))
+        ingested, updated = chosen[:1], chosen[1:]
+    for old in ingested:
+        new, sent = (replace(one, version=2) for one in (old, _relinked(stage, old)))
+        stage.do(Store((new,), (sent,), may_be_refused=not is_file_loss))
+    stage.ask(PROGRAM, *(Update(old, how="put by etag", sent=_relinked(stage, old)) for old in updated))
+    filed.linked[:] = [one for one in filed.linked if one not in (*ingested, *updated)]
 
 
 def _relinked(stage: Stage, record: Record) -> Record:
-    """Drop a record's links or one of them, or name her other visit. A former duplicate's may really be refiled so."""
+    """Drop some of a record's links, or name another visit. After a separation, that would be a valid correction."""
     links = [(), record.links[1:], record.links[:-1]]
-    if record.chart == "gus" and record.targets("encounter"):
-        links.append((Link("encounter", stage.all("Encounter", "gus")[0].name),))
+    if record.chart == _ALONE and record.targets("encounter"):
+        links.append((Link("encounter", stage.all("Encounter", _ALONE)[0].name),))
     return replace(record, links=stage.random.choice(links))
