@@ -47,8 +47,59 @@ _LABORATORY, _OTHER_TYPES = (
 _THEIRS = {"site": THEIRS, "chart": _THEIR_ANN.id}
 
 _GLASS, _UNSETTLED = replace(_DOCTOR, purpose="BTG"), replace(_ALL, number=2, is_signed_elsewhere=True)
+_WITHOUT_VISIT, _AT_THE_DESK = Consent(4, "ann", excludes=Selection("visit", _VISIT.name)), Merge(3, "ann", "twin")
+_SEPARATED = Join(_AT_THE_DESK), Part(_AT_THE_DESK.number), _WITHOUT_VISIT, Wait(2)
+_OF_THE_VISIT = _record("Observation", 4, _AT_THE_VISIT, arrival=1)
+_PANEL = _record("Observation", 5, Link("hasMember", _RESULT.name))
+_REPORT = _record("DiagnosticReport", 6, _AT_THE_VISIT, Link("result", _PANEL.name))
+
+
+def _open_vault(*fragile: Record) -> Settings:
+    return Settings("vault", "basic-normal", fragile=tuple((one.id, 1) for one in fragile))
+
+
+def _ingest(old: Record, *links: Link) -> Store:
+    """Send a record again, with only these links."""
+    return Store((replace(old, version=2),), (replace(old, version=2, links=links),))
+
 
 FAULT_CASES = {
+    "an ingest files a hidden record anew, without its protection, while the record's batch is lost": _case(
+        _open_vault(_OF_THE_VISIT),
+        [_VISIT, _OF_THE_VISIT, _record("Encounter", 7)],
+        _WITHOUT_VISIT,
+        Fail("lost batches"),
+        replace(_ingest(_OF_THE_VISIT), may_be_refused=True),
+        Fail(None),
+        Wait(2),
+        _RESULTS,
+    ),
+    "a hidden record whose visit is corrected no longer hides its parts in a former duplicate's chart": _case(
+        _open_vault(),
+        [_VISIT, _REPORT, replace(_PANEL, chart="twin", links=())],
+        *_SEPARATED,
+        _ingest(_REPORT, Link("result", _PANEL.name)),
+        Search("Observation", "twin"),
+        charts=(_ANN, _TWIN),
+    ),
+    "a former duplicate's records are shown while the hidden visit whose number they have is lost": _case(
+        _open_vault(_VISIT),
+        [replace(_VISIT, arrival=1), _record("Encounter", 7, Link("identifier", _VISIT.name, "number"), chart="twin")],
+        *_SEPARATED,
+        Fail("lost batches"),
+        Everything("twin"),
+        charts=(_ANN, _TWIN),
+    ),
+    "an ingest that replaces a damaged panel uncovers its member": _case(
+        _open_vault(_PANEL),
+        [_VISIT, _REPORT, _PANEL, _RESULT],
+        _WITHOUT_VISIT,
+        Fail("lost files"),
+        _ingest(_PANEL),
+        Fail(None),
+        Wait(2),
+        _RESULTS,
+    ),
     "a refusal that cannot be journalled tells a closed chart from an unknown patient": _case(
         _OPEN,
         [_RESULT],

@@ -16,7 +16,7 @@ from p2pledger.demo.issuer import Issuer
 from p2pledger.health.identity.directory import IdentityResume, IdentitySuspend
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.home.layout import STATE_COPIES
-from p2pledger.primitives.errors import InvalidInput, Unavailable
+from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.service.role_limits import RoleLimitTable, store_role_limits
 from p2pledger.wallet.keyring import Persona
 from tests.peers.vendors.mocks import MOCKS
@@ -141,7 +141,7 @@ class Installation:
             case steps.Store(records, sent) if sent:
                 try:
                     await self.custodians[OURS].ingest(records[0].chart, [*map(self.resource, sent)])
-                except (InvalidInput, Unavailable):
+                except (Rejected, Unavailable):
                     if not change.may_be_refused:
                         raise
                     self.state = before

@@ -178,7 +178,7 @@ class Access(Labelling):
         return min(EITHER, max(self.shares(caller, record).values())) if is_let_in else verdict
 
     def without_closing(self, record: Record) -> "Access":
-        """Return the rules without the exclusions that reach a record from another chart, by a merge or despite its end."""
+        """Return the rules without the exclusions that reach a record from a merged chart, or from a separated one."""
         if any(chart == record.chart for chart, _ in self.state.former_duplicates):
             return Access(replace(self.state, separations=())).without_closing(record)
         others, kinds = self.identities(record.chart)[1:], ("visit", "record", "author", "class")

@@ -9,10 +9,13 @@ Then delete the fault here, and keep its case.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import pairwise
 
+from tests.privacy.oracle.access import NO
 from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
+from tests.privacy.oracle.records import Record
 
 
 @dataclass(frozen=True)
@@ -47,3 +50,54 @@ def _unjournalled_refusal(judge: Judge, finding: Finding) -> bool:
     if finding.property != "no difference" or not (chart and is_unrecorded and is_down):
         return False
     return all(one.is_closed(exchange.ask.caller, chart) for one in judge.views(exchange))
+
+
+@fault(
+    "an ingest files a hidden record anew, without its protection, while the record's batch is lost",
+    "an ingest that waits for the repair, or that is joined to the lost version",
+)
+def _ingest_over_lost_batch(judge: Judge, finding: Finding) -> bool:
+    return _is_uncovered(judge, finding, _replaced_while_lost)
+
+
+@fault(
+    "a hidden record whose visit is corrected no longer hides its parts in a former duplicate's chart",
+    "a correction's doubt that reaches the former duplicate's chart",
+)
+def _correction_across_charts(judge: Judge, finding: Finding) -> bool:
+    return _is_uncovered(judge, finding, _corrected_by_former_duplicate)
+
+
+def _replaced_while_lost(judge: Judge, _: Record) -> set[str]:
+    """Return the records that got a new version while the batch with their first one was lost."""
+    return {
+        one.name
+        for (_, before), (_, after) in pairwise(judge.transcript.states)
+        if after.outages & {"lost batches", "unchecked restore"}
+        for one in after.records[len(before.records) :]
+        if (one.id, one.version - 1) in after.settings.fragile
+    }
+
+
+def _corrected_by_former_duplicate(judge: Judge, shown: Record) -> set[str]:
+    """Return the records of a visit that were written again in the chart of this record's former duplicate."""
+    state = judge.transcript.states[-1][1]
+    corrected = (one for one in state.records if one.version > 1 and one.targets("encounter", "partOf"))
+    return {one.name for one in corrected if (shown.chart, one.chart) in state.former_duplicates}
+
+
+def _is_uncovered(judge: Judge, finding: Finding, unlinked: Callable[[Judge, Record], set[str]]) -> bool:
+    """Return whether a finding is about a record that would be visible if the `unlinked` ones had no links."""
+    exchange, state = finding.exchange, finding.exchange.state
+
+    def is_visible(shown: Record) -> bool:
+        names = unlinked(judge, shown) & {one.name for one in state.records if one.version > 1}
+        records = tuple(replace(one, links=()) if one.name in names else one for one in state.records)
+        oracle = Oracle(replace(state, records=records))
+        return bool(names) and oracle.may_see(exchange.ask.caller, oracle.state.current[shown.name]) is not NO
+
+    if finding.kind == "total too high":  # Each record that it counts is shown too, and has a finding of its own.
+        forbidden = (one for one in exchange.shown if judge.verdict(exchange, one) is NO)
+        totals = (one.get("total", 0) for reply in exchange.replies for one in reply.documents)
+        return any(map(is_visible, forbidden)) and max(totals) <= len(exchange.shown)
+    return finding.kind == "record shown" and is_visible(finding.record)

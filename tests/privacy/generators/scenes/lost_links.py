@@ -82,7 +82,9 @@ def _damaged(random: Random, seed: int) -> Stage:
 def _replica(random: Random) -> Stage:
     """The replica has been briefed since Ann's separation, but last heard of Eva while she was merged."""
     patients = [one for pair in _PAIRS for one in pair]
-    stage = Stage(random, settings_for(random, mode="vaults", leases="none", has_replica=True, is_narrow=False), patients)
+    stage = Stage(
+        random, settings_for(random, mode="vaults", leases="none", has_replica=True, is_narrow=False), patients
+    )
     for patient in patients:
         add_chart(stage, Chart(there(patient), THEIRS, patient))
         stage.add("Observation", patient)
@@ -118,7 +120,7 @@ def _add_own_records(stage: Stage, chart: str) -> None:
 
 
 def _chain(stage: Stage, chain: _Chain, visit: Record, charts: Sequence[str], by: str = "id") -> list[Record]:
-    """Return new records that belong to a visit. The first is in the first of these charts, and the rest in the last."""
+    """Return new records that belong to a visit. One is in the first of these charts, and the rest in the last."""
     records = [visit]
     for kind, element in chain:
         new = stage.new(kind, charts[0] if len(records) == 1 else charts[-1])
