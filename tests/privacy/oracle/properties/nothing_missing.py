@@ -229,6 +229,7 @@ def _closed_by_merge(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         return
     for record in (one for one, need in judge.matches(exchange).items() if need is DUE and _can_warn(exchange, one)):
         is_withheld = record.chart and judge.verdict(exchange, record) is NO and not views[-1].labels(record).possible
+        is_withheld = is_withheld and record not in exchange.shown  # That would be a finding of `nothing_forbidden`.
         if is_withheld and all(one.without_closing(record).may_see(caller, record, "s") is YES for one in views):
             yield _finding("withheld in silence", exchange, record)
 
