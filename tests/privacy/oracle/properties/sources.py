@@ -158,7 +158,9 @@ def _is_in_doubt(state: State, record: Record, caller: Caller) -> bool:
         is_at_replica = state.settings.has_replica and "other member" in state.outages and record.site == THEIRS
         return is_at_replica or bool(state.outages & DAMAGE and damaged & {record.chart, *former})
     lacks_batch = bool(state.outages & {"lost batches", "unchecked restore"}) and record.chart in damaged
-    return lacks_batch and record.chart in hiding and record.type != "Encounter" and not record.targets("encounter")
+    kinds = {one.excludes.kind for one in state.consents if one.excludes and one.chart == record.chart}
+    may_be_of_visit = "visit" in kinds and not record.targets("encounter")
+    return lacks_batch and record.type != "Encounter" and (may_be_of_visit or "record" in kinds)
 
 
 def _is_unrestricted(state: State, record: Record, caller: Caller) -> bool:
@@ -171,6 +173,8 @@ def _is_damage_untold(exchange: Exchange, record: Record) -> bool:
     state, others = exchange.state, exchange.state.outages - DAMAGE
     if not state.outages & DAMAGE or (record.id, record.version) not in state.settings.fragile:
         return False
+    if _is_in_doubt(state, record, exchange.ask.caller) and "a restriction may cover them" in _warnings(exchange):
+        return False  # It is withheld before anybody tries to open it.
     if others == {"other member"} and state.settings.has_replica:
         # A replica that can list nothing of a chart cannot tell whether it is open to the reader.
         is_listed = state.outages & _FILE_DAMAGE or any(one.chart == record.chart for one in exchange.shown)
