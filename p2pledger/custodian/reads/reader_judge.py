@@ -102,7 +102,8 @@ class ReaderJudge:
         if isinstance(judge.chain, AskedChain) and judge.unconfirmed:
             judge = replace(judge, chain=replace(judge.chain, proxy_rows=await _proxy_rows(ledger, account, judge)))
         former = (one for one in ever_merged if all(one != each.pid for each in held.identities))
-        separated = [hospital_rule(await _consents(ledger, chain, x), names_on(await cards.of(x))) for x in former]
+        consents_of = partial(_duplicates_consents, ledger, chain, pid)
+        separated = [hospital_rule(await consents_of(x), names_on(await cards.of(x))) for x in former]
         return ReaderJudge(ledger, judge, who, all_cards, separated)
 
     @property
@@ -183,11 +184,16 @@ def _has_both(pid: bytes, account: AccountKey, state: StateView) -> bool:
     return has_patient and directory.key_owner(account, state) is not None
 
 
-async def _consents(ledger: LedgerClient, chain: CopiedChain | None, pid: bytes) -> PatientConsents:
-    """Return any patient's consents. A failover replica's copy of the state lacks the custodian's patients."""
+async def _duplicates_consents(
+    ledger: LedgerClient, chain: CopiedChain | None, pid: bytes, duplicate: bytes
+) -> PatientConsents:
+    """Return the consents of a patient's former duplicate. A failover replica's copy of the state has neither of them.
+
+    A copy that has the patient needs no node, even if the duplicate has never been enrolled.
+    """
     if chain is not None and custodian_of(pid, chain.state) is not None:
-        return chain.consents(pid, (), ledger.time.now_ms())
-    return await asked_consents(ledger, pid, ())
+        return chain.consents(duplicate, (), ledger.time.now_ms())
+    return await asked_consents(ledger, duplicate, ())
 
 
 def _stored(tables: Tables, pid: bytes) -> tuple[list[bytes], list[bytes], list[ConsentCard]]:

@@ -7,7 +7,11 @@ import trio
 
 from p2pledger.client.links import Node
 from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.custodian.consents.cards import Cards
+from p2pledger.custodian.patients.merges import MergeRows
+from p2pledger.custodian.reads import reader_judge
 from p2pledger.custodian.reads.deciding_state import own_consents
+from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health import queries
 from p2pledger.health.enrolment.decisions import consents_of
@@ -16,7 +20,9 @@ from p2pledger.health.wire.patient_api import GetMergedConsents
 from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.records.judge.chain_judge import CopiedChain
 from tests.support.client.chain import Chain
+from tests.support.client.readers import CUSTODIAN
 from tests.support.client.scripted_nodes import ACCOUNT, NODES, ScriptedLinks
 from tests.support.health.consent_examples import held, restriction
 from tests.support.health.enrolled import ANN, ANN_KEY, TWIN, Enrolled
@@ -52,6 +58,18 @@ async def test_the_consents_include_those_of_merged_and_unconfirmed_identities(n
     state = links.world.merged().state
     for unconfirmed in ((), [TWIN]):
         assert await own_consents(links.ledger, ANN, unconfirmed) == consents_of(ANN, state)
+
+
+@pytest.mark.parametrize("duplicate", [TWIN, id16("never enrolled")])
+async def test_a_copy_needs_no_node_for_a_former_duplicate(nursery, tmp_path, monkeypatch, duplicate) -> None:
+    """Otherwise the glass would not open her chart while no node answers."""
+    links, tables = WorldLinks(nursery), Tables(tmp_path / "office.db", CUSTODIAN)
+    with tables.transaction() as rows:
+        MergeRows(rows).keep_apart(ANN, duplicate)
+    monkeypatch.setattr(reader_judge, "copied_chain", AsyncMock(return_value=CopiedChain(None, links.world.state)))
+    monkeypatch.setattr(links, "call", AsyncMock(side_effect=AssertionError("a node was asked")))
+    judge = await reader_judge.ReaderJudge.of(links.ledger, Cards(tables, lambda: links.ledger), ANN, NURSE.public)
+    assert [(one.held.pid, bool(one.held.consents)) for one in judge.separated] == [(duplicate, duplicate == TWIN)]
 
 
 def test_only_members_get_merged_consents() -> None:
