@@ -166,9 +166,11 @@ class ChartWholes:
         if custodian is not None:  # The other chart's manifests lack a visit that has been erased.
             named = {encounter_name(one.entry.encounter) for one in own if one.entry.encounter}
             handles |= {name: custodian.handle(other, "encounter", name) for name in named}
+        if custodian is not None and lacks_links:  # A lost batch may have the hidden original of a moved record.
+            handles |= {name: custodian.handle(other, "author", name) for name in (copies_of(x.entry) for x in own)}
         taken = {(one.ties.kind, one.ties.id) for one in own} & by_id.keys()
         for place, one in enumerate(own):
-            if (twin := by_id.get((one.ties.kind, one.ties.id))) is not None and _is_same(one.ties, twin.ties):
+            if (twin := by_id.get((one.ties.kind, one.ties.id))) is not None and _may_be_same(one, twin):
                 own[place] = replace(one, moved_from=twin.ref)
                 taken.discard((one.ties.kind, one.ties.id))
         for name in (x for kind, x in taken if kind == "Encounter" and encounter_name(x) in handles):
@@ -210,7 +212,7 @@ class ChartWholes:
         lineage = Lineage(manifests)
         before = {later: one for one in stored if (later := lineage.later(one.ref))}
         tagged = {one.ref for one in stored if one.ties.keeps_earlier_links and lineage.later(one.ref) is None}
-        return [_with_earlier(one, before) if one.ref in tagged else one for one in stored]
+        return [_with_earlier(one, before, lineage) if one.ref in tagged else one for one in stored]
 
     def _stored(self, manifest: Manifest, is_wanted: Callable[[ManifestEntry], bool] = bool) -> Iterator[_Stored]:
         addresses = manifest.links
@@ -250,10 +252,12 @@ def _by_manifest(entry: ManifestEntry) -> RecordTies:
     return RecordTies(entry.resource_type, name, frozenset([name]), tuple(visits))
 
 
-def _with_earlier(record: _Stored, before: Mapping[RecordRef, _Stored]) -> _Stored:
+def _with_earlier(record: _Stored, before: Mapping[RecordRef, _Stored], lineage: Lineage) -> _Stored:
     """Add the links of a record's earlier versions, back to the one that was replaced while it was damaged."""
     version = record
-    while version.ref in before and (version.ties.keeps_earlier_links or not version.is_readable):
+    while version.ties.keeps_earlier_links or not version.is_readable:
+        if version.ref not in before:  # It is the first version, or the one before it is in a lost batch.
+            return record if lineage.first(version.ref) == version.ref else replace(record, is_readable=False)
         version = before[version.ref]
         ties = record.ties.with_earlier(version.ties)
         record = replace(record, ties=ties, is_readable=record.is_readable and version.is_readable)
@@ -272,9 +276,14 @@ def _with_unknown_namesake(record: _Stored) -> _Stored:
     return replace(record, ties=replace(ties, links=(*ties.links, (Tie.VISIT, Link("Encounter", UNKNOWN)))))
 
 
-def _is_same(one: RecordTies, other: RecordTies) -> bool:
-    """Return whether two charts' records with one id are one record. Two servers can have counted to the same id."""
-    return is_globally_unique(one.id) or any("|" in name for name in one.names & other.names)
+def _may_be_same(one: _Stored, other: _Stored) -> bool:
+    """Return whether two charts' records with one id count as one record.
+
+    Two servers can have counted to the same id, so they must also share an identifier, unless those cannot be read.
+    """
+    if is_globally_unique(one.ties.id) or not (one.is_readable and other.is_readable):
+        return True
+    return any("|" in name for name in one.ties.names & other.ties.names)
 
 
 def _renamed(record: _Stored, taken: Collection[tuple[str, str]]) -> _Stored:

@@ -15,6 +15,7 @@ from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart
 from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.records.consent_names import names_of
 from p2pledger.records.version_history import last_versions
 from p2pledger.records.wholes import Whole
 from p2pledger.records.wire.custodian_wire import ListAllowed
@@ -99,6 +100,41 @@ async def test_no_lost_file_or_batch_uncovers_a_record(tmp_path):
         with without(place, records(place)["visit"][0].batch_id):
             answer = await place.ask("GET", "Patient/twin/$everything")
             assert shown(answer) == {"nuts"} and IN_DOUBT in answer.text
+
+
+@pytest.mark.parametrize("name", ["AllergyIntolerance/0b9a7c52-3f1e-4d6a-9c1b-2a7e5d4c3b1a", "Immunization/7"])
+async def test_no_loss_uncovers_a_hidden_record_that_was_moved_to_the_duplicate(tmp_path, name):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await admit(place, tmp_path, "twin", OWN)
+        for patient in ("ann", "twin"):
+            await take(place, patient, under(patient, name, identifier=[number("R")]))
+        vault, moved = place.hospital.ward.vault, name.partition("/")[2]
+        handles = names_of(CUSTODIAN, ANN, [*vault.chart(ANN)]).handles
+        hidden = Whole(
+            records=frozenset([handles[f"record/{name}"]]), compartments=frozenset([handles[f"copies/{name}"]])
+        )
+        ((manifest, entry),) = (one for one in last_versions(vault.chart(ANN)) if one[1].fhir_id == moved)
+        refs = {one: held.ref(its.index) for one, (held, its) in records(place).items()}
+
+        def withheld(custodian=CUSTODIAN, *, lacks_links=False):
+            links = ChartWholes(vault, can_decrypt=custodian is not None)
+            found = links.across(TWIN, ANN, hidden, custodian, lacks_links=lacks_links)
+            return {one for one in (moved, "nuts") if refs[one] in found}
+
+        assert withheld() == withheld(None, lacks_links=True) == {moved}
+        with without(place, entry.object):
+            assert withheld() == {moved}
+        with without(place, manifest.batch_id):
+            assert withheld(lacks_links=True) == {moved}
+
+
+async def test_a_replaced_visit_stays_withheld_if_the_damaged_versions_batch_is_lost(tmp_path):
+    async with separated(tmp_path) as place:
+        manifest, entry = records(place)["refiled"]
+        with without(place, entry.object):
+            await by_ingest(place, under("twin", "Encounter/refiled"), "twin", TWIN)
+        with without(place, manifest.batch_id):
+            assert not visible(place, lacks_links=True) & HIDDEN
 
 
 @pytest.mark.parametrize("names", [("by-id", "by-number", "flag", "listed", "ordered"), ("visit", "report", "refiled")])
