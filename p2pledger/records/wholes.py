@@ -68,8 +68,8 @@ class Whole(Value, frozen=True):
 
     @property
     def may_be_stated(self) -> bool:
-        """Whether the chart says that the record belongs to this, or may say so once it is repaired."""
-        return self.is_by_loss or not self.is_in_doubt
+        """Whether the chart ties the record to this, did so before a correction, or may do so after a repair."""
+        return self.is_by_loss or self.is_corrected or not self.is_in_doubt
 
 
 OF_FORMER_DUPLICATE = Whole(records=frozenset([b""]))
@@ -106,7 +106,7 @@ def restricts_by_origin(consents: Iterable[Consent]) -> bool:
 
 def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], handles: Collection[bytes]) -> Restricted:
     """Return how consents cover a record, given its wholes and the handles of its authors, class and compartment."""
-    scopes, certain = denied_scopes(consents), [one for one in wholes if one.is_corrected or one.may_be_stated]
+    scopes, certain = denied_scopes(consents), [one for one in wholes if one.may_be_stated]
     handles = {*handles, *(x for one in certain if one.classes for x in (*one.classes, *one.compartments))}
     return Restricted(
         by_visit=any(one.encounters for one in certain),

@@ -22,7 +22,7 @@ from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part, with_refiled_visits
 from p2pledger.health.fhir.compartments import RESULT_TYPES
 from p2pledger.health.fhir.editing import parsed
-from p2pledger.health.fhir.identity import is_globally_unique
+from p2pledger.health.fhir.identity import are_several, is_globally_unique
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.resources import local_id
@@ -49,6 +49,8 @@ class _Stored:
     entry: ManifestEntry
     ties: RecordTies
     is_readable: bool
+    source: str
+    """The FHIR server that it came from, if that is known."""
     moved_from: RecordRef | None = None
     """The same record in the chart of a former duplicate."""
 
@@ -199,30 +201,34 @@ class ChartWholes:
             classes = by_labels(one.entry.labels)
             if one.is_readable:
                 return frozenset(whole for name in one.ties.classes for whole in classes.get(name, ()))
-            return frozenset(whole.in_doubt() for wholes in classes.values() for whole in wholes)
+            return frozenset(whole.by_lost_link() for wholes in classes.values() for whole in wholes)
 
-        stored = [one for manifest in self._vault.chart(pid) for one in self._stored(manifest, may_be_denied)]
+        stored = self._chart([*self._vault.chart(pid)], may_be_denied)
         return {one.ref: wholes for one in stored if (wholes := wholes_of(one))}, stored
 
-    def _chart(self, manifests: Sequence[Manifest]) -> list[_Stored]:
-        """Return a chart's records. One that has replaced a damaged version gets the links of its earlier versions."""
-        stored = [one for manifest in manifests for one in self._stored(manifest)]
-        if not any(one.ties.keeps_earlier_links for one in stored):
-            return stored
+    def _chart(self, manifests: Sequence[Manifest], is_wanted: Callable[[ManifestEntry], bool] = bool) -> list[_Stored]:
+        """Return a chart's records, with the links that a loss has kept an ingest from carrying over."""
+        stored = [one for manifest in manifests for one in self._stored(manifest, is_wanted)]
         lineage = Lineage(manifests)
         before = {later: one for one in stored if (later := lineage.later(one.ref))}
-        tagged = {one.ref for one in stored if one.ties.keeps_earlier_links and lineage.later(one.ref) is None}
-        return [_with_earlier(one, before, lineage) if one.ref in tagged else one for one in stored]
+        latest = [one for one in stored if lineage.later(one.ref) is None]
+        tagged = {one.ref for one in latest if one.ties.keeps_earlier_links}
+        stored = [_with_earlier(one, before, lineage) if one.ref in tagged else one for one in stored]
+        twice = _stored_twice(latest)
+        return [
+            _linked(one, Tie.VERSION, Link(one.ties.kind, one.ties.id)) if one.ref in twice else one for one in stored
+        ]
 
-    def _stored(self, manifest: Manifest, is_wanted: Callable[[ManifestEntry], bool] = bool) -> Iterator[_Stored]:
-        addresses = manifest.links
+    def _stored(self, manifest: Manifest, is_wanted: Callable[[ManifestEntry], bool]) -> Iterator[_Stored]:
+        addresses, sources = manifest.links, manifest.sources
         for entry in (one for one in manifest.entries if one.original is None and is_wanted(one)):
             with self._lock:
                 ties = self._ties.get(entry.object)
             if ties is None and (ties := self._read(manifest, entry, addresses.get(entry.index, {}))) is not None:
                 with self._lock:
                     self._ties[entry.object] = ties
-            yield _Stored(manifest.ref(entry.index), entry, ties or _by_manifest(entry), ties is not None)
+            source = sources.get(entry.index, "")
+            yield _Stored(manifest.ref(entry.index), entry, ties or _by_manifest(entry), ties is not None, source)
 
     def _read(self, manifest: Manifest, entry: ManifestEntry, addresses: Mapping[str, str]) -> RecordTies | None:
         """Return a record's links, with its `urn:` addresses resolved, or None if it cannot be decrypted."""
@@ -264,16 +270,29 @@ def _with_earlier(record: _Stored, before: Mapping[RecordRef, _Stored], lineage:
     return record
 
 
+def _stored_twice(latest: Iterable[_Stored]) -> set[RecordRef]:
+    """Return one copy of each record that was ingested again as a new one, as happens while its batch is lost."""
+    by_name = defaultdict[tuple[str, str], list[_Stored]](list)
+    for one in latest:
+        if one.entry.fhir_id:
+            by_name[one.ties.kind, one.ties.id].append(one)
+    same = (some for some in by_name.values() if len(some) > 1 and not are_several({one.source for one in some}))
+    return {some[0].ref for some in same}
+
+
+def _linked(record: _Stored, tie: Tie, link: Link) -> _Stored:
+    return replace(record, ties=replace(record.ties, links=(*record.ties.links, (tie, link))))
+
+
 def _has_unreadable_visit(stored: Iterable[_Stored]) -> bool:
     return any(one.ties.kind == "Encounter" and not one.is_readable for one in stored)
 
 
 def _with_unknown_namesake(record: _Stored) -> _Stored:
     """Tie a visit that may have a number to an unknown visit, because a lost or damaged one may share that number."""
-    ties = record.ties
-    if ties.kind != "Encounter" or (record.is_readable and not ties.numbers):
+    if record.ties.kind != "Encounter" or (record.is_readable and not record.ties.numbers):
         return record
-    return replace(record, ties=replace(ties, links=(*ties.links, (Tie.VISIT, Link("Encounter", UNKNOWN)))))
+    return _linked(record, Tie.VISIT, Link("Encounter", UNKNOWN))
 
 
 def _may_be_same(one: _Stored, other: _Stored) -> bool:
@@ -339,9 +358,11 @@ def _wholes(
     def by_known_visits(place: int) -> set[Whole]:
         in_leaf, visits = stored[place].entry.encounter or UNKNOWN, graph.visits(place)
         found = excluded.visits_among(handles.get(encounter_name(x), b"") for x in {in_leaf, *visits} - {UNKNOWN})
-        if stored[place].entry.encounter == UNKNOWN and UNKNOWN in visits and excluded.encounters:
-            found.add(Whole(excluded.encounters).in_doubt(is_corrected=graph.is_corrected(place)))
-        if UNKNOWN in visits and excluded.encounters and (lacks_visits or not stored[place].is_readable):
+        if UNKNOWN not in visits or not excluded.encounters:
+            return found
+        if (is_corrected := graph.is_corrected(place)) or stored[place].entry.encounter == UNKNOWN:
+            found.add(Whole(excluded.encounters).in_doubt(is_corrected=is_corrected))
+        if lacks_visits or not stored[place].is_readable:
             found.add(Whole(excluded.encounters).by_lost_link())  # It may be a hidden visit, or a part of one.
         return found
 

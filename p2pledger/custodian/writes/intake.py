@@ -142,6 +142,8 @@ class RecordIntake:
             wholes = self.wholes or ChartWholes(self.vault, can_decrypt=True)
             versions = NextVersions(pid, context, labeller, wholes)
             candidates = await trio.to_thread.run_sync(_replaceable, versions, request)
+            if not candidates and await self._may_have_lost([pid, *merged.get(pid, ())], versions, request):
+                raise Unavailable("the record may be in a batch that the vault has lost: run 'p2pledger vault repair'")
             versions = replace(versions, lost={x: later for x in candidates if (later := await self._lost_after(x))})
             ref, data = await trio.to_thread.run_sync(_next_version, versions, request)
             if data is None:  # An earlier attempt may have stored this version without committing it.
@@ -155,6 +157,15 @@ class RecordIntake:
             if isinstance(request, ReviseRecord):
                 ref = await trio.to_thread.run_sync(versions.readable, request.earlier, ref)
             return TakenReply((structs.replace(taken, ref=ref),))
+
+    async def _may_have_lost(
+        self, pids: Sequence[bytes], versions: NextVersions, request: ReviseRecord | CorrectRecord | PatchRecord
+    ) -> bool:
+        """Return whether the record that a request means is in none of these charts, and a repair may bring it back."""
+        if self.lost is None or not await self.lost.awaits_repair(self.ledger(), pids):
+            return False
+        charts = (replace(versions, pid=pid) for pid in pids)
+        return not await trio.to_thread.run_sync(lambda: any(_replaceable(one, request) for one in charts))
 
     async def _lost_after(self, ref: RecordRef) -> LostVersions | None:
         """Return a record's later versions on the chain, if the vault has lost them all."""

@@ -125,7 +125,7 @@ class CompartmentHandles:
     ) -> set[int]:
         """Return the positions of another chart's records that belong to what this patient hides.
 
-        A record whose visit is merely unclear is not among them, but one for which a lookup has failed is.
+        A record whose visit is merely unclear is not among them, unless a correction or a failed lookup is the cause.
         """
         around, handles = await lookup.surroundings(items, hidden, is_separated=True), self._handles(pid)
         builder = structs.replace(self._plain_builder(pid, ()), hidden=hidden)
@@ -133,7 +133,7 @@ class CompartmentHandles:
         if names := sorted(builder.missing):
             handles.update(zip(names, await self._make(pid, names), strict=True))
             wholes = structs.replace(builder, handles=handles).wholes(around)
-        return {at for at in range(len(items)) if at in around.incomplete or any(not x.is_in_doubt for x in wholes[at])}
+        return {at for at in range(len(items)) if at in around.incomplete or any(x.may_be_stated for x in wholes[at])}
 
     def without_doubt(self, index: ChartIndex) -> ChartIndex:
         """Return an index as it would be if every unclear visit and author had turned out not to be excluded."""

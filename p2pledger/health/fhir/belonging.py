@@ -77,6 +77,7 @@ class RecordTies:
             self,
             names=self.names | earlier.names,
             links=(*dict.fromkeys((*self.links, *kept)),),
+            classes=self.classes | earlier.classes,
             numbers=(*sorted({*self.numbers, *earlier.numbers}),),
         )
 

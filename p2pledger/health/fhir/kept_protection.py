@@ -101,7 +101,7 @@ def keep_in_doubt(new: dict[str, Any]) -> None:
 
 
 def keep_unreadable(stored_class: str, new: dict[str, Any], restricted: Restricted) -> None:
-    """Have the links of a damaged version count for the record that replaces it.
+    """Have the links and classes of a damaged version count for the record that replaces it.
 
     Raise InvalidInput if it would leave a hidden class, because the stored category cannot be kept.
     """
@@ -110,7 +110,7 @@ def keep_unreadable(stored_class: str, new: dict[str, Any], restricted: Restrict
             f"{new['resourceType']}/{new.get('id')} changes the category of a damaged record, which a restriction "
             "covers. Run 'p2pledger vault repair' first, or leave the category as it was"
         )
-    if restricted.by_visit or restricted.by_record:
+    if restricted.by_visit or restricted.by_record or restricted.by_class:
         _keep_tags(new, [LINKS])
 
 

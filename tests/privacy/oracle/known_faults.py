@@ -54,21 +54,14 @@ def _unjournalled_refusal(judge: Judge, finding: Finding) -> bool:
 
 @fault(
     "an ingest files a hidden record anew, without its protection, while the record's batch is lost",
-    "an ingest that waits for the repair, or that is joined to the lost version",
+    "a way to know which records a lost batch has, without refusing her new results (guarantee 5)",
 )
 def _ingest_over_lost_batch(judge: Judge, finding: Finding) -> bool:
-    return _is_uncovered(judge, finding, _replaced_while_lost)
+    is_still_lost = finding.exchange.state.outages & {"lost batches", "unchecked restore"}
+    return bool(is_still_lost) and _is_uncovered(judge, finding)
 
 
-@fault(
-    "a hidden record whose visit is corrected no longer hides its parts in a former duplicate's chart",
-    "a correction's doubt that reaches the former duplicate's chart",
-)
-def _correction_across_charts(judge: Judge, finding: Finding) -> bool:
-    return _is_uncovered(judge, finding, _corrected_by_former_duplicate)
-
-
-def _replaced_while_lost(judge: Judge, _: Record) -> set[str]:
+def _replaced_while_lost(judge: Judge) -> set[str]:
     """Return the records that got a new version while the batch with their first one was lost."""
     return {
         one.name
@@ -79,19 +72,12 @@ def _replaced_while_lost(judge: Judge, _: Record) -> set[str]:
     }
 
 
-def _corrected_by_former_duplicate(judge: Judge, shown: Record) -> set[str]:
-    """Return the records of a visit that were written again in the chart of this record's former duplicate."""
-    state = judge.transcript.states[-1][1]
-    corrected = (one for one in state.records if one.version > 1 and one.targets("encounter", "partOf"))
-    return {one.name for one in corrected if (shown.chart, one.chart) in state.former_duplicates}
-
-
-def _is_uncovered(judge: Judge, finding: Finding, unlinked: Callable[[Judge, Record], set[str]]) -> bool:
-    """Return whether a finding is about a record that would be visible if the `unlinked` ones had no links."""
+def _is_uncovered(judge: Judge, finding: Finding) -> bool:
+    """Return whether a finding is about a record that would be visible if those that were replaced had no links."""
     exchange, state = finding.exchange, finding.exchange.state
 
     def is_visible(shown: Record) -> bool:
-        names = unlinked(judge, shown) & {one.name for one in state.records if one.version > 1}
+        names = _replaced_while_lost(judge) & {one.name for one in state.records if one.version > 1}
         records = tuple(replace(one, links=()) if one.name in names else one for one in state.records)
         oracle = Oracle(replace(state, records=records))
         return bool(names) and oracle.may_see(exchange.ask.caller, oracle.state.current[shown.name]) is not NO
@@ -100,4 +86,7 @@ def _is_uncovered(judge: Judge, finding: Finding, unlinked: Callable[[Judge, Rec
         forbidden = (one for one in exchange.shown if judge.verdict(exchange, one) is NO)
         totals = (one.get("total", 0) for reply in exchange.replies for one in reply.documents)
         return any(map(is_visible, forbidden)) and max(totals) <= len(exchange.shown)
+    if finding.kind == "record named":  # Its new visit, which the oracle does not expect it to have.
+        shown = [one for one in exchange.shown if is_visible(one) and judge.verdict(exchange, one) is NO]
+        return bool(shown) and finding.record.type == "Encounter" and judge.verdict(exchange, finding.record) is not NO
     return finding.kind == "record shown" and is_visible(finding.record)

@@ -14,6 +14,7 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.gateway.upstream.notices import IN_DOUBT
 from p2pledger.health.consent.restrictions import ChartPart
 from p2pledger.health.enrolment.merges import PatientSeparate
+from p2pledger.health.fhir.compartments import class_of
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.consent_names import names_of
 from p2pledger.records.version_history import last_versions
@@ -174,6 +175,34 @@ async def test_a_damaged_record_cannot_leave_a_hidden_class(tmp_path):
                 await by_ingest(place, result | {"category": []})
             await by_ingest(place, result | {"status": "amended"})
         assert records(place)["result"][1] != entry
+
+
+async def test_a_damaged_result_keeps_a_further_category_that_is_hidden(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        kinds = [{"coding": [{"system": "urn:kind", "code": one}]} for one in ("vital-signs", "laboratory")]
+        result = under("ann", "Observation/result", category=kinds)
+        await take(place, "ann", result, under("ann", "Observation/pulse", category=kinds[:1]))
+        hidden = class_of(result | {"category": kinds[1:]})
+        restrict_part(place, ChartPart(classes=(CUSTODIAN.handle(ANN, "class", hidden),)))
+        with without(place, records(place)["result"][1].object):
+            await by_ingest(place, result | {"category": kinds[:1]})
+            assert shown(await place.ask("GET", "Observation?patient=ann")) == {"pulse"}
+        await take(place, "ann", under("ann", "Flag/new"))
+        assert shown(await place.ask("GET", "Observation?patient=ann")) == {"pulse"}
+
+
+async def test_an_update_of_a_record_in_a_lost_batch_is_to_be_repeated(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
+        await take(place, "ann", result := under("ann", "Observation/result"))
+
+        async def status(name):
+            sent = result | {"id": name, "status": "amended"}
+            return (await place.ask("PUT", f"Observation/{name}", sent, "feed", "system/*.cu")).status_code
+
+        with without(place, records(place)["result"][0].batch_id):
+            assert await status("result") == 503
+        assert (await status("result"), await status("other")) == (200, 404)
 
 
 async def test_a_separation_by_the_patient_binds_updates_and_erasures_too(tmp_path):

@@ -128,6 +128,9 @@ async def _check_updates(write, read) -> None:
     for one in (under("twin", "Observation/listed", status="amended"), corrected):
         assert (await write("PUT", f"Observation/{one['id']}", one)).status_code == 200
     assert shown(await read("Observation?patient=twin")) == {"pulse", "unclear", "by-id"}
+    moved = under("ann", "DiagnosticReport/report", encounter={"display": "Ward 7"})  # Its parts stay hidden too.
+    assert (await write("PUT", "DiagnosticReport/report", moved)).status_code == 200
+    assert shown(await read("Observation?patient=twin")) == {"pulse", "unclear", "by-id"}
 
 
 async def test_an_update_on_a_fhir_server_uncovers_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
