@@ -33,6 +33,8 @@ _MANIFEST_BYTES_MAX = 1024 * limits.FHIR_ENTRIES_MAX
 _REDUCED = re.compile(r"#reduced/1/(?P<batch>[0-9a-f]{32})/(?P<index>[0-9]{1,9})/(?P<id>.*)", re.DOTALL)
 LABELLED_BUNDLE = "Labelled/Bundle/1"
 """Stored as an author name if a visit of the batch came in a Bundle with a sensitive label. Bundles are not stored."""
+DURING_LOSS = "During/Loss/1"
+"""Stored as an author name if the batch was ingested while its chart had a restriction and may have lacked a batch."""
 
 
 class ManifestEntry(Record, frozen=True):
@@ -291,7 +293,7 @@ class Manifest(Record, frozen=True):
         said |= {("label", label) for entry in kept for label in entry.labels}
         said |= {("author", author) for entry in kept for author in entry.authors}
         said |= {("author", JUDGE + name) for name in self.judges if kept}
-        said |= {("author", LABELLED_BUNDLE)} if kept else set()
+        said |= {("author", LABELLED_BUNDLE), ("author", DURING_LOSS)} if kept else set()
         said |= {("author", copies_of(entry)) for entry in kept}
         said |= {
             ("author", lasting_name(index, first))

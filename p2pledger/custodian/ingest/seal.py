@@ -51,6 +51,7 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId
 from p2pledger.records.manifest import (
+    DURING_LOSS,
     JUDGE,
     LABELLED_BUNDLE,
     LASTING,
@@ -423,6 +424,8 @@ def prepare_part(
         progress(index + 1, len(taken))
     for name in (*(JUDGE + judge for judge in origin.judges.names), *source_names(sources)):
         handles.add("author", name)
+    if patient.pid in origin.lacking_links:
+        handles.add("author", DURING_LOSS)
     manifest = Manifest(
         batch_id=batch_id,
         pid=patient.pid,

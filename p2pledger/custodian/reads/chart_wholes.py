@@ -29,7 +29,7 @@ from p2pledger.health.fhir.resources import local_id
 from p2pledger.health.fhir.ties import TIED_TYPES, Tie, possible_ties
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Rejected
-from p2pledger.records.manifest import Manifest, ManifestEntry, copies_name, copies_of, encounter_name
+from p2pledger.records.manifest import DURING_LOSS, Manifest, ManifestEntry, copies_name, copies_of, encounter_name
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
 from p2pledger.records.wholes import Whole, denied_classes
@@ -214,7 +214,7 @@ class ChartWholes:
         latest = [one for one in stored if lineage.later(one.ref) is None]
         tagged = {one.ref for one in latest if one.ties.keeps_earlier_links}
         stored = [_with_earlier(one, before, lineage) if one.ref in tagged else one for one in stored]
-        twice = _stored_twice(latest)
+        twice = _stored_twice(latest, manifests, lineage)
         return [
             _linked(one, Tie.VERSION, Link(one.ties.kind, one.ties.id)) if one.ref in twice else one for one in stored
         ]
@@ -270,14 +270,26 @@ def _with_earlier(record: _Stored, before: Mapping[RecordRef, _Stored], lineage:
     return record
 
 
-def _stored_twice(latest: Iterable[_Stored]) -> set[RecordRef]:
-    """Return one copy of each record that was ingested again as a new one, as happens while its batch is lost."""
+def _stored_twice(latest: Iterable[_Stored], manifests: Sequence[Manifest], lineage: Lineage) -> set[RecordRef]:
+    """Return one copy of each record that was ingested again as a new one, as happens while its batch is lost.
+
+    Protocol version 1 stores every correction as a new record, so copies under different visits stay apart unless one
+    of them was ingested during a loss. Otherwise an allergy would be hidden with the visit that it was misfiled under.
+    """
     by_name = defaultdict[tuple[str, str], list[_Stored]](list)
     for one in latest:
         if one.entry.fhir_id:
             by_name[one.ties.kind, one.ties.id].append(one)
-    same = (some for some in by_name.values() if len(some) > 1 and not are_several({one.source for one in some}))
-    return {some[0].ref for some in same}
+    same = [some for some in by_name.values() if len(some) > 1 and not are_several({one.source for one in some})]
+    if not same:
+        return set()
+    during_loss = {one.batch_id for one in manifests if any(x.name == DURING_LOSS for x in one.handles)}
+
+    def is_refiled(copies: Sequence[_Stored]) -> bool:
+        visits = {one.entry.encounter for one in copies if one.entry.encounter} - {UNKNOWN}
+        return len(visits) > 1 and during_loss.isdisjoint(lineage.first(one.ref).batch_id for one in copies)
+
+    return {some[0].ref for some in same if not is_refiled(some)}
 
 
 def _linked(record: _Stored, tie: Tie, link: Link) -> _Stored:

@@ -1,7 +1,7 @@
 """No loss, replacement or failover shows a record that the intact vault hides, in her chart or a former duplicate's."""
 
 import json
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -189,6 +189,24 @@ async def test_a_damaged_result_keeps_a_further_category_that_is_hidden(tmp_path
             assert shown(await place.ask("GET", "Observation?patient=ann")) == {"pulse"}
         await take(place, "ann", under("ann", "Flag/new"))
         assert shown(await place.ask("GET", "Observation?patient=ann")) == {"pulse"}
+
+
+@pytest.mark.parametrize(("rules", "is_lost"), [(1, False), (4, True)])
+async def test_a_copy_under_another_visit_is_hidden_only_if_a_loss_has_caused_it(tmp_path, rules, is_lost):
+    """Protocol version 1 stores an ordinary correction as a second copy too."""
+    async with vault_place(tmp_path, rules, sample=False) as place:
+        allergy = under("ann", "AllergyIntolerance/nuts", encounter=VISIT)
+        for one in (under("ann", "Encounter/visit"), under("ann", "Encounter/other"), allergy):
+            await by_ingest(place, one)
+        if is_lost:
+            restrict(place, "Encounter/visit")
+        with without(place, records(place)["nuts"][0].batch_id) if is_lost else nullcontext():
+            await by_ingest(place, allergy | {"encounter": to("Encounter/other")})
+        vault = place.hospital.ward.vault
+        withheld = ChartWholes(vault, can_decrypt=True).of(ANN, _HIDDEN_VISIT)
+        copies = (one for one in last_versions(vault.chart(ANN)) if one[1].fhir_id == "nuts")
+        is_hidden = {entry.encounter: manifest.ref(entry.index) in withheld for manifest, entry in copies}
+        assert is_hidden == {"visit": True, "other": is_lost}
 
 
 async def test_an_update_of_a_record_in_a_lost_batch_is_to_be_repeated(tmp_path):
