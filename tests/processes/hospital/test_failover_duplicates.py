@@ -2,7 +2,7 @@
 
 import json
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -27,6 +27,7 @@ from p2pledger.health.consent.restrictions import ChartPart, Restrict
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.records.reader import ask_for
+from p2pledger.records.wire.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.records.wire.links import VaultConnectionPool
 from p2pledger.records.wire.wire import AskStandIn, FetchRecords, RecordsReply
 from p2pledger.wallet.consents import Scope
@@ -131,10 +132,23 @@ async def test_a_failover_replica_withholds_what_a_former_duplicate_hides(tmp_pa
                 reader, twin, "TREAT"
             )
             hidden = [keys.custodian.handle(ann.did, "encounter", f"Encounter/{one}") for one in ("visit", "?")]
-            async with open_ledger(cluster.founding, cluster.addresses(), ann.signing) as ledger:
+
+            async def wait_for_replica(patient: str, wanted: set[str]) -> None:
+                question = AskStandIn(keys.organisation, ListAllowed(reader.organisation, people[patient].did, "TREAT"))
+                with trio.fail_after(120):
+                    while True:
+                        with suppress(Rejected, Unavailable):  # It has had no briefing yet.
+                            reply = await links.ask(replica, question, AllowedReply, reader.signing)
+                            if {one.resource_id for part in reply.parts for one in part.records} == wanted:
+                                return
+                        await trio.sleep(0.2)
+
+            for name, ids in whole.items():
+                await wait_for_replica(name, ids)
+            async with open_ledger(cluster.founding, cluster.addresses([B]), ann.signing) as ledger:
                 period, part = (now_ms() - 60_000, now_ms() + DAY_MS), ChartPart(encounters=tuple(hidden))
                 await ledger.submit(Restrict(b"r" * 16, ann.did, "patient", *period, parts=(part,)))
-            await trio.sleep(7)  # No log line tells of the next briefing, which comes after 5 seconds.
+            await wait_for_replica("ann", {"latex"})
             assert await chart("second", "twin") == (whole["twin"] - {"tied"}, {IN_DOUBT})
             service.process.kill()
             cluster.kill(B)

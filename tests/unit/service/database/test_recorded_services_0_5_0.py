@@ -53,7 +53,7 @@ from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.audit.csv_table import to_csv
 from p2pledger.records.consent_names import Names
-from p2pledger.records.manifest import LABELLED_BUNDLE, Manifest
+from p2pledger.records.manifest import DURING_LOSS, LABELLED_BUNDLE, Manifest
 from p2pledger.records.objects import store_ids
 from p2pledger.records.wire.naming_wire import SignIn
 from p2pledger.records.wire.portal_wire import SearchStaff
@@ -281,5 +281,5 @@ def test_the_marks_in_records_and_leases_keep_their_spelling():
     tags = [{"system": "urn:p2pledger:corrected", "code": code} for code in ("visit", "author", "202601-202603")]
     record = {"meta": {"tag": tags}}
     assert (corrections_of(record)[:2], former_months(record)) == ([VISIT, AUTHOR], (202601, 202603))
-    assert LINKS == "links"
+    assert (LINKS, DURING_LOSS) == ("links", "During/Loss/1")
     assert UNNAMED == b"p2pl/unnamed/1\0\0"
