@@ -18,8 +18,9 @@ from p2pledger.custodian.ingest.reingest import ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
 from p2pledger.custodian.ingest.spool import LazySequence
-from p2pledger.custodian.reads.chart_wholes import ChartWholes, Wholes
+from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.reads.related_classes import RelatedClasses
+from p2pledger.custodian.reads.whole_marks import Wholes
 from p2pledger.health.fhir.correction_tags import AUTHOR, SYSTEM, VISIT
 from p2pledger.health.fhir.editing import editable, parsed, with_links
 from p2pledger.health.fhir.kept_protection import Restricted, keep_restrictions, keep_unreadable

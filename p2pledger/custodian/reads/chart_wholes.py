@@ -5,31 +5,31 @@ Nothing is opened for a patient who has excluded no visit, no record and no clas
 """
 
 import threading
-from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cache, partial
-from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from cachetools import LRUCache
 from msgspec import structs
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.reads.linked_records import LinkedRecord, has_unreadable_visit, with_carried_links, with_link
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.reads.related_classes import RelatedClasses
+from p2pledger.custodian.reads.whole_marks import Wholes, marked_wholes
 from p2pledger.health.consent.contracts import Consent
-from p2pledger.health.fhir.belonging import ChartGraph, RecordTies, may_follow, may_have_part, with_refiled_visits
+from p2pledger.health.fhir.belonging import RecordTies, with_refiled_visits
 from p2pledger.health.fhir.compartments import RESULT_TYPES
 from p2pledger.health.fhir.editing import parsed
-from p2pledger.health.fhir.identity import are_several, is_globally_unique
+from p2pledger.health.fhir.identity import is_globally_unique
 from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.resources import local_id
-from p2pledger.health.fhir.ties import TIED_TYPES, Tie, possible_ties
+from p2pledger.health.fhir.ties import Tie
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Rejected
-from p2pledger.records.manifest import DURING_LOSS, Manifest, ManifestEntry, copies_name, copies_of, encounter_name
+from p2pledger.records.manifest import Manifest, ManifestEntry, copies_name, copies_of, encounter_name
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
 from p2pledger.records.wholes import Whole, denied_classes
@@ -40,31 +40,6 @@ _RECORDS_MAX = 100_000
 _CHARTS_MAX = 256
 _OTHERS = "~"
 """A prefix that no FHIR id has."""
-Wholes = Mapping[RecordRef, frozenset[Whole]]
-
-
-@dataclass(frozen=True, slots=True)
-class _Stored:
-    ref: RecordRef
-    entry: ManifestEntry
-    ties: RecordTies
-    is_readable: bool
-    source: str
-    """The FHIR server that it came from, if that is known."""
-    moved_from: RecordRef | None = None
-    """The same record in the chart of a former duplicate."""
-
-
-class _Shape(NamedTuple):
-    """What a manifest tells about the links that a record could have."""
-
-    kind: str
-    names_visit: bool
-    has_known_links: bool
-
-
-_LOST_SHAPES = tuple(_Shape(kind, names_visit=False, has_known_links=False) for kind in (*TIED_TYPES, "Appointment"))
-"""The records in a lost batch that could pass an exclusion on."""
 
 
 class ChartWholes:
@@ -116,7 +91,7 @@ class ChartWholes:
         before = self.of(pid, excluded)
         left = _without(manifests, gone)
         stored = self._chart(left)
-        after = _wholes(stored, Lineage(left), _handles_in(left), excluded)
+        after = marked_wholes(stored, Lineage(left), _handles_in(left), excluded)
         remaining = (one.ref for one in stored if one.ref in before and lineage.later(one.ref) is None)
         return [ref for ref in remaining if not _covers(after.get(ref, ()), before[ref])]
 
@@ -130,7 +105,11 @@ class ChartWholes:
         return [ref for ref in before if ref not in after and ref not in gone and lineage.later(ref) is None]
 
     def _cached(
-        self, key: Hashable, pids: Sequence[bytes], asked: object, find: Callable[[], tuple[Wholes, Sequence[_Stored]]]
+        self,
+        key: Hashable,
+        pids: Sequence[bytes],
+        asked: object,
+        find: Callable[[], tuple[Wholes, Sequence[LinkedRecord]]],
     ) -> Wholes:
         """Return what `find` works out, or its last result if neither the question nor these charts have changed."""
         with self._lock:
@@ -147,10 +126,12 @@ class ChartWholes:
                     self._charts[key] = version, found
             return found
 
-    def _follow(self, pid: bytes, excluded: Whole, lacks_links: bool) -> tuple[Wholes, Sequence[_Stored]]:
+    def _follow(self, pid: bytes, excluded: Whole, lacks_links: bool) -> tuple[Wholes, Sequence[LinkedRecord]]:
         manifests = [*self._vault.chart(pid)]
         stored = self._chart(manifests)
-        return _wholes(stored, Lineage(manifests), _handles_in(manifests), excluded, lacks_links=lacks_links), stored
+        return marked_wholes(
+            stored, Lineage(manifests), _handles_in(manifests), excluded, lacks_links=lacks_links
+        ), stored
 
     def _follow_across(
         self,
@@ -161,7 +142,7 @@ class ChartWholes:
         *,
         lacks_links: bool = False,
         gone: Collection[RecordRef] = (),
-    ) -> tuple[Wholes, Sequence[_Stored]]:
+    ) -> tuple[Wholes, Sequence[LinkedRecord]]:
         manifests, others = (_without(self._vault.chart(one), gone) for one in (pid, other))
         own, theirs = self._chart(manifests), self._chart(others)
         handles, by_id = _handles_in(others), {(one.ties.kind, one.ties.id): one for one in theirs}
@@ -181,23 +162,23 @@ class ChartWholes:
         stored = [*own, *(_renamed(one, taken) for one in theirs)]
         tied = with_refiled_visits([one.ties for one in stored])
         stored = [replace(one, ties=ties) for one, ties in zip(stored, tied, strict=True)]
-        if lacks_links or _has_unreadable_visit(stored):
+        if lacks_links or has_unreadable_visit(stored):
             stored = [*map(_with_unknown_namesake, stored)]
-        found = _wholes(stored, Lineage([*manifests, *others]), handles, excluded, lacks_links=lacks_links)
+        found = marked_wholes(stored, Lineage([*manifests, *others]), handles, excluded, lacks_links=lacks_links)
         batches = {one.batch_id for one in manifests}
         stated = (ref for ref, wholes in found.items() if any(one.may_be_stated for one in wholes))
         return {ref: found[ref] for ref in stated if ref.batch_id in batches}, stored
 
     def _by_class(
         self, pid: bytes, handles: RelatedClasses, denied: Collection[bytes]
-    ) -> tuple[Wholes, Sequence[_Stored]]:
+    ) -> tuple[Wholes, Sequence[LinkedRecord]]:
         """Find the denied classes that each result has beside its own. One that cannot be decrypted may have any."""
         by_labels = cache(partial(handles.denied_results, denied))
 
         def may_be_denied(entry: ManifestEntry) -> bool:
             return entry.resource_type in RESULT_TYPES and bool(by_labels(entry.labels).keys() - {entry.resource_class})
 
-        def wholes_of(one: _Stored) -> frozenset[Whole]:
+        def wholes_of(one: LinkedRecord) -> frozenset[Whole]:
             classes = by_labels(one.entry.labels)
             if one.is_readable:
                 return frozenset(whole for name in one.ties.classes for whole in classes.get(name, ()))
@@ -206,20 +187,12 @@ class ChartWholes:
         stored = self._chart([*self._vault.chart(pid)], may_be_denied)
         return {one.ref: wholes for one in stored if (wholes := wholes_of(one))}, stored
 
-    def _chart(self, manifests: Sequence[Manifest], is_wanted: Callable[[ManifestEntry], bool] = bool) -> list[_Stored]:
-        """Return a chart's records, with the links that a loss has kept an ingest from carrying over."""
-        stored = [one for manifest in manifests for one in self._stored(manifest, is_wanted)]
-        lineage = Lineage(manifests)
-        before = {later: one for one in stored if (later := lineage.later(one.ref))}
-        latest = [one for one in stored if lineage.later(one.ref) is None]
-        tagged = {one.ref for one in latest if one.ties.keeps_earlier_links}
-        stored = [_with_earlier(one, before, lineage) if one.ref in tagged else one for one in stored]
-        twice = _stored_twice(latest, manifests, lineage)
-        return [
-            _linked(one, Tie.VERSION, Link(one.ties.kind, one.ties.id)) if one.ref in twice else one for one in stored
-        ]
+    def _chart(
+        self, manifests: Sequence[Manifest], is_wanted: Callable[[ManifestEntry], bool] = bool
+    ) -> list[LinkedRecord]:
+        return with_carried_links([one for x in manifests for one in self._stored(x, is_wanted)], manifests)
 
-    def _stored(self, manifest: Manifest, is_wanted: Callable[[ManifestEntry], bool]) -> Iterator[_Stored]:
+    def _stored(self, manifest: Manifest, is_wanted: Callable[[ManifestEntry], bool]) -> Iterator[LinkedRecord]:
         addresses, sources = manifest.links, manifest.sources
         for entry in (one for one in manifest.entries if one.original is None and is_wanted(one)):
             with self._lock:
@@ -228,7 +201,7 @@ class ChartWholes:
                 with self._lock:
                     self._ties[entry.object] = ties
             source = sources.get(entry.index, "")
-            yield _Stored(manifest.ref(entry.index), entry, ties or _by_manifest(entry), ties is not None, source)
+            yield LinkedRecord(manifest.ref(entry.index), entry, ties or _by_manifest(entry), ties is not None, source)
 
     def _read(self, manifest: Manifest, entry: ManifestEntry, addresses: Mapping[str, str]) -> RecordTies | None:
         """Return a record's links, with its `urn:` addresses resolved, or None if it cannot be decrypted."""
@@ -258,56 +231,14 @@ def _by_manifest(entry: ManifestEntry) -> RecordTies:
     return RecordTies(entry.resource_type, name, frozenset([name]), tuple(visits))
 
 
-def _with_earlier(record: _Stored, before: Mapping[RecordRef, _Stored], lineage: Lineage) -> _Stored:
-    """Add the links of a record's earlier versions, back to the one that was replaced while it was damaged."""
-    version = record
-    while version.ties.keeps_earlier_links or not version.is_readable:
-        if version.ref not in before:  # It is the first version, or the one before it is in a lost batch.
-            return record if lineage.first(version.ref) == version.ref else replace(record, is_readable=False)
-        version = before[version.ref]
-        ties = record.ties.with_earlier(version.ties)
-        record = replace(record, ties=ties, is_readable=record.is_readable and version.is_readable)
-    return record
-
-
-def _stored_twice(latest: Iterable[_Stored], manifests: Sequence[Manifest], lineage: Lineage) -> set[RecordRef]:
-    """Return one copy of each record that was ingested again as a new one, as happens while its batch is lost.
-
-    Protocol version 1 stores every correction as a new record, so copies under different visits stay apart unless one
-    of them was ingested during a loss. Otherwise an allergy would be hidden with the visit that it was misfiled under.
-    """
-    by_name = defaultdict[tuple[str, str], list[_Stored]](list)
-    for one in latest:
-        if one.entry.fhir_id:
-            by_name[one.ties.kind, one.ties.id].append(one)
-    same = [some for some in by_name.values() if len(some) > 1 and not are_several({one.source for one in some})]
-    if not same:
-        return set()
-    during_loss = {one.batch_id for one in manifests if any(x.name == DURING_LOSS for x in one.handles)}
-
-    def is_refiled(copies: Sequence[_Stored]) -> bool:
-        visits = {one.entry.encounter for one in copies if one.entry.encounter} - {UNKNOWN}
-        return len(visits) > 1 and during_loss.isdisjoint(lineage.first(one.ref).batch_id for one in copies)
-
-    return {some[0].ref for some in same if not is_refiled(some)}
-
-
-def _linked(record: _Stored, tie: Tie, link: Link) -> _Stored:
-    return replace(record, ties=replace(record.ties, links=(*record.ties.links, (tie, link))))
-
-
-def _has_unreadable_visit(stored: Iterable[_Stored]) -> bool:
-    return any(one.ties.kind == "Encounter" and not one.is_readable for one in stored)
-
-
-def _with_unknown_namesake(record: _Stored) -> _Stored:
+def _with_unknown_namesake(record: LinkedRecord) -> LinkedRecord:
     """Tie a visit that may have a number to an unknown visit, because a lost or damaged one may share that number."""
     if record.ties.kind != "Encounter" or (record.is_readable and not record.ties.numbers):
         return record
-    return _linked(record, Tie.VISIT, Link("Encounter", UNKNOWN))
+    return with_link(record, Tie.VISIT, Link("Encounter", UNKNOWN))
 
 
-def _may_be_same(one: _Stored, other: _Stored) -> bool:
+def _may_be_same(one: LinkedRecord, other: LinkedRecord) -> bool:
     """Return whether two charts' records with one id count as one record.
 
     Two servers can have counted to the same id, so they must also share an identifier, unless those cannot be read.
@@ -317,7 +248,7 @@ def _may_be_same(one: _Stored, other: _Stored) -> bool:
     return any("|" in name for name in one.ties.names & other.ties.names)
 
 
-def _renamed(record: _Stored, taken: Collection[tuple[str, str]]) -> _Stored:
+def _renamed(record: LinkedRecord, taken: Collection[tuple[str, str]]) -> LinkedRecord:
     """Return a record of another chart, with new names for the types and ids that mean other records in ours."""
 
     def name(kind: str | None, old: str) -> str:
@@ -346,106 +277,3 @@ def _covers(after: Collection[Whole], before: Collection[Whole]) -> bool:
 
 def _handles_in(manifests: Sequence[Manifest]) -> dict[str, bytes]:
     return {one.name: one.handle for manifest in manifests for one in manifest.handles if one.kind != "label"}
-
-
-def _wholes(
-    stored: Sequence[_Stored],
-    lineage: Lineage,
-    handles: Mapping[str, bytes],
-    excluded: Whole,
-    *,
-    lacks_links: bool = False,
-) -> Wholes:
-    places = {one.ref: place for place, one in enumerate(stored)}
-    later = ((place, lineage.later(ref)) for ref, place in places.items())
-    graph = ChartGraph([one.ties for one in stored], {x: places[ref] for x, ref in later if ref and ref in places})
-
-    def by_name(place: int) -> set[Whole]:
-        one = stored[place]
-        first, copies = lineage.first(one.moved_from or one.ref), handles.get(copies_of(one.entry), b"")
-        return excluded.record_among(record_handle(first.batch_id, first.index), copies)
-
-    lacks_visits = lacks_links or _has_unreadable_visit(stored)
-
-    def by_known_visits(place: int) -> set[Whole]:
-        in_leaf, visits = stored[place].entry.encounter or UNKNOWN, graph.visits(place)
-        found = excluded.visits_among(handles.get(encounter_name(x), b"") for x in {in_leaf, *visits} - {UNKNOWN})
-        if UNKNOWN not in visits or not excluded.encounters:
-            return found
-        if (is_corrected := graph.is_corrected(place)) or stored[place].entry.encounter == UNKNOWN:
-            found.add(Whole(excluded.encounters).in_doubt(is_corrected=is_corrected))
-        if lacks_visits or not stored[place].is_readable:
-            found.add(Whole(excluded.encounters).by_lost_link())  # It may be a hidden visit, or a part of one.
-        return found
-
-    of_wards = defaultdict[str | None, set[Whole]](set)
-    for place, one in enumerate(stored):
-        if one.ties.kind == "Encounter":
-            of_wards[one.entry.encounter] |= by_known_visits(place)
-
-    def by_visit(place: int) -> set[Whole]:
-        """A manifest names only the stay, so a record that cannot be read may belong to any of its wards."""
-        one, found = stored[place], by_known_visits(place)
-        if one.is_readable or one.ties.kind == "Encounter":
-            return found
-        return found | {whole.by_lost_link() for whole in of_wards[one.entry.encounter] - found}
-
-    marks = graph.hidden_with(by_name, by_visit, lambda one: one.is_in_doubt)
-    if lacks_links:
-        _mark_parts_of_lost(stored, marks, lineage, excluded)
-    else:
-        _mark_possible_parts([_shape_of(one) for one in stored], marks)
-    wholes = {one.ref: found for one, found in zip(stored, marks, strict=True)}
-    wholes |= {copy: wholes[ref] | by_name(places[ref]) for copy, ref in lineage.originals.items() if ref in places}
-    return {ref: frozenset(found) for ref, found in wholes.items() if found}
-
-
-def _mark_parts_of_lost(
-    stored: Sequence[_Stored], marks: Sequence[set[Whole]], lineage: Lineage, excluded: Whole
-) -> None:
-    """Do what `_mark_possible_parts` does, in a chart that has also lost records of unknown types.
-
-    Any of those may belong to an excluded visit, or be an excluded record that the rest of the chart lacks.
-    """
-    firsts, present = [lineage.first(one.ref) for one in stored], {one.ref for one in stored}
-    missing = excluded.records - {record_handle(one.batch_id, one.index) for one in firsts if one in present}
-    by_record = {Whole(records=missing, compartments=excluded.compartments).by_lost_link()} if missing else set()
-    by_visit = {Whole(excluded.encounters).by_lost_link()} if excluded.encounters else set()
-    for first, found in zip(firsts, marks, strict=True):
-        if first not in present:  # Its first version, by which a restriction names it, is unknown.
-            found.update(by_record)
-    # A hidden record may list parts that are lost, so its links do not count as known.
-    hidden = [(one, found) for one, found in zip(stored, marks, strict=True) if found]
-    shapes = [*map(_shape_of, stored), *(_shape_of(one)._replace(has_known_links=False) for one, _ in hidden)]
-    lost = [by_record | by_visit for _ in _LOST_SHAPES]
-    _mark_possible_parts([*shapes, *_LOST_SHAPES], [*marks, *({*found} for _, found in hidden), *lost])
-
-
-def _shape_of(record: _Stored) -> _Shape:
-    return _Shape(record.entry.resource_type, bool(record.entry.encounter), record.is_readable)
-
-
-def _mark_possible_parts(shapes: Sequence[_Shape], marks: Sequence[set[Whole]]) -> None:
-    """Mark as in doubt all that could be hidden with an excluded record, by links that cannot be decrypted."""
-    doubts = {one: set[Whole]() for one in shapes}
-    waiting = {(shape, whole.by_lost_link()) for shape, found in zip(shapes, marks, strict=True) for whole in found}
-    while waiting:
-        shape, whole = waiting.pop()
-        for other, found in doubts.items():
-            if whole not in found and _may_pass_on(shape, other, whole):
-                found.add(whole)
-                waiting.add((other._replace(has_known_links=False), whole))  # The graph has not followed its links.
-    for shape, found in zip(shapes, marks, strict=True):
-        found.update(doubts[shape])
-
-
-def _may_pass_on(hidden: _Shape, other: _Shape, whole: Whole) -> bool:
-    if hidden.has_known_links and other.has_known_links:
-        return False
-    if may_follow(hidden.kind, other.kind):
-        return True
-    is_part = not hidden.has_known_links and may_have_part(hidden.kind, other.kind)
-    ties = possible_ties(hidden.kind, other.kind)
-    if whole.encounters:
-        return not other.names_visit and (is_part or bool(ties))
-    return is_part or Tie.WHOLE in ties

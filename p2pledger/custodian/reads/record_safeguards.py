@@ -10,9 +10,10 @@ from functools import partial
 import trio
 from msgspec import structs
 
-from p2pledger.custodian.reads.chart_wholes import ChartWholes, Wholes
+from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.reads.reader_judge import ReaderJudge
 from p2pledger.custodian.reads.related_classes import Related, RelatedClasses
+from p2pledger.custodian.reads.whole_marks import Wholes
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, PolicyException
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.purposes import Purpose
