@@ -23,6 +23,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused,
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Progress, Vault, names_of, silent
+from p2pledger.records.wire.custodian_wire import LOST_SINCE
 from p2pledger.wallet.keyring import Patient
 
 
@@ -82,7 +83,10 @@ async def keep_and_commit(
     `Vault.put_batch` and `LedgerClient.submit` raise.
     """
     batch_id = prepared.operation.batch_id
+    is_committed = await ledger.current(state_keys.batch(batch_id)) is not None  # First, as storing precedes it.
     if not vault.has_batch(batch_id):
+        if is_committed:  # Ours has other salts. Under the lost one's id, it would hide the loss and block the repair.
+            raise Rejected(Code.E_DUP, LOST_SINCE)
         keep = partial(vault.put_batch, batch_id, prepared.sealed_manifest, prepared.objects, progress)
         await trio.to_thread.run_sync(keep)
     return await commit_kept(ledger, vault, batch_id, replicas)

@@ -15,7 +15,7 @@ from p2pledger.custodian.ingest.corrections import Corrections
 from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.merged_charts import locked_charts
-from p2pledger.custodian.ingest.reingest import ERASED_BEFORE, OLDER_VERSION, ChartComparison
+from p2pledger.custodian.ingest.reingest import ERASED_BEFORE, LOST_BEFORE, OLDER_VERSION, ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.ingest.stay_copies import StayCopies
@@ -27,6 +27,7 @@ from p2pledger.primitives.errors import Code, Refused, Rejected
 from p2pledger.records.manifest import Manifest
 from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Progress, Vault, silent
+from p2pledger.records.wire.custodian_wire import LOST_SINCE
 from p2pledger.service.database.locks import Locks
 from p2pledger.wallet.keyring import Patient
 
@@ -53,6 +54,8 @@ class IngestRun:
         """Whether a record was skipped although the chart does not have it in that form."""
         self.known: list[bytes] = []
         """The batches that were already on the ledger."""
+        self._lost: list[bytes] = []
+        """Those that the vault has lost since. They are not among `known`."""
         self.restricted = self.unjudged = 0
         """The number of sensitive records, and the number of records whose codes no table knows."""
         self.survey = CodeSurvey(origin.judges.tables)
@@ -122,7 +125,11 @@ class IngestRun:
                 receipt = await keep_and_commit(ledger, self._vault, prepared, silent, self._replicas)
                 self._count(prepared.manifest, receipt)
                 self.unjudged += prepared.unjudged
-            await trio.to_thread.run_sync(standing.add, prepared.manifest)
+            if prepared.operation.batch_id in self._lost:
+                for place, _ in portion.taken or ():
+                    self._charts.leave_out(LOST_BEFORE, portion.items[place].place)
+            else:
+                await trio.to_thread.run_sync(standing.add, prepared.manifest)
         standing.is_repeat = False
 
     def _without_new(self, portion: ChartPart) -> ChartPart:
@@ -149,7 +156,8 @@ class IngestRun:
             if error.code is not Code.E_DUP:
                 raise
             self._refusal = error
-            self.known.append(batch_id)
+            is_lost = isinstance(error, Rejected) and error.detail == LOST_SINCE
+            (self._lost if is_lost else self.known).append(batch_id)
 
     async def _judged(
         self, ledger: LedgerClient, part: ChartPart, patient: Patient, standing: ChartComparison

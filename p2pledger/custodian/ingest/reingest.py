@@ -38,6 +38,8 @@ OLDER_VERSION = "an older version of a record that the chart has"
 """The reason under which a record is left out because the chart has a newer version of it."""
 ERASED_BEFORE = "a record that has left the chart since these files were ingested, as by an erasure"
 """The reason under which a record is left out because repeating an ingest must not bring it back."""
+LOST_BEFORE = "a record from these files that the vault has lost; run 'p2pledger vault repair --restore'"
+"""The reason under which a record is left out because the chain has its batch already."""
 _CACHED_BATCHES = 4
 
 Taken = tuple[int, RecordRef | None]

@@ -209,6 +209,16 @@ async def test_a_copy_under_another_visit_is_hidden_only_if_a_loss_has_caused_it
         assert is_hidden == {"visit": True, "other": is_lost}
 
 
+async def test_repeating_the_ingest_of_a_lost_batch_leaves_the_loss_to_the_repair(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await by_ingest(place, allergy := under("ann", "AllergyIntolerance/nuts"))
+        with without(place, records(place)["nuts"][0].batch_id):
+            with pytest.raises(Rejected, match="vault repair --restore"):
+                await by_ingest(place, allergy)
+            assert await place.hospital.dispatcher.lost.may_lack_batch(place.hospital.ledger, ANN)
+        assert shown(await place.ask("GET", "AllergyIntolerance?patient=ann")) == {"nuts"}
+
+
 async def test_an_update_of_a_record_in_a_lost_batch_is_to_be_repeated(tmp_path):
     async with vault_place(tmp_path, 4, sample=False) as place:
         place.hospital.staff("dr-weber,physician,,", "feed,clerk,,")
