@@ -27,6 +27,14 @@ from p2pledger.records.wire.custodian_wire import LOST_SINCE
 from p2pledger.wallet.keyring import Patient
 
 
+class BatchLost(Rejected):
+    """The chain has a batch of the same records, which the vault has lost."""
+
+    def __init__(self) -> None:
+        super().__init__(Code.E_DUP, LOST_SINCE)
+        self.add_note("If they are lost for good, ingest them together with another record of the same patient.")
+
+
 async def patient_of(ledger: LedgerClient, pid: bytes, box: bytes | None = None) -> Patient:
     """Return the patient with the box key that the chain proves. Only members may ask.
 
@@ -79,14 +87,14 @@ async def keep_and_commit(
     """Store a batch in the vault and its replicas, and only then commit it to the chain.
 
     If a crash came in between, or too few replicas were durable, calling this again commits what was stored. Raises
-    Refused or Rejected with E_DUP if the batch is already on the chain, Unavailable if replicas are missing, and what
-    `Vault.put_batch` and `LedgerClient.submit` raise.
+    BatchLost, Refused or Rejected with E_DUP if the batch is already on the chain, Unavailable if replicas are missing,
+    and what `Vault.put_batch` and `LedgerClient.submit` raise.
     """
     batch_id = prepared.operation.batch_id
     is_committed = await ledger.current(state_keys.batch(batch_id)) is not None  # First, as storing precedes it.
     if not vault.has_batch(batch_id):
         if is_committed:  # Ours has other salts. Under the lost one's id, it would hide the loss and block the repair.
-            raise Rejected(Code.E_DUP, LOST_SINCE)
+            raise BatchLost
         keep = partial(vault.put_batch, batch_id, prepared.sealed_manifest, prepared.objects, progress)
         await trio.to_thread.run_sync(keep)
     return await commit_kept(ledger, vault, batch_id, replicas)

@@ -11,7 +11,7 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.chart_labels import Arrival
-from p2pledger.custodian.ingest.commit import capsules_of, commit_missing, keep_and_commit
+from p2pledger.custodian.ingest.commit import BatchLost, capsules_of, commit_missing, keep_and_commit
 from p2pledger.custodian.ingest.merged_charts import for_merged_chart
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
@@ -75,7 +75,10 @@ class HeirRelabeller:
         batches = reseal_records(self.vault, [one for one in heirs if one.ref not in stuck], origin, patient)
         committed = []
         while (prepared := await trio.to_thread.run_sync(next, batches, None)) is not None:
-            await keep_and_commit(ledger, self.vault, prepared, replicas=self.replicas)
+            try:
+                await keep_and_commit(ledger, self.vault, prepared, replicas=self.replicas)
+            except BatchLost:  # They were relabelled before, so the chain already refuses these versions' keys.
+                continue
             self.renewed += len(prepared.manifest.entries)
             committed.append(prepared.manifest)
         return committed

@@ -1,6 +1,6 @@
 """Ingest charts into the vault and the ledger, one batch at a time. An interrupted run resumes where it stopped."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -10,7 +10,7 @@ import trio
 from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.ingest.chart_labels import ChartLabeller
-from p2pledger.custodian.ingest.commit import commit_kept, commit_missing, keep_and_commit
+from p2pledger.custodian.ingest.commit import BatchLost, commit_kept, commit_missing, keep_and_commit
 from p2pledger.custodian.ingest.corrections import Corrections
 from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingResult
@@ -27,7 +27,6 @@ from p2pledger.primitives.errors import Code, Refused, Rejected
 from p2pledger.records.manifest import Manifest
 from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Progress, Vault, silent
-from p2pledger.records.wire.custodian_wire import LOST_SINCE
 from p2pledger.service.database.locks import Locks
 from p2pledger.wallet.keyring import Patient
 
@@ -54,8 +53,6 @@ class IngestRun:
         """Whether a record was skipped although the chart does not have it in that form."""
         self.known: list[bytes] = []
         """The batches that were already on the ledger."""
-        self._lost: list[bytes] = []
-        """Those that the vault has lost since. They are not among `known`."""
         self.restricted = self.unjudged = 0
         """The number of sensitive records, and the number of records whose codes no table knows."""
         self.survey = CodeSurvey(origin.judges.tables)
@@ -116,21 +113,36 @@ class IngestRun:
         standing.is_repeat = is_whole
         judged = await self._judged(ledger, part, patient, standing)
         portions = standing.portions(replace(part, judged=judged), is_begun=is_begun)
+        lost = set[tuple[str, str]]()
         while (portion := await trio.to_thread.run_sync(next, portions, None)) is not None:
             if is_begun and standing.has_erasures and not (portion := self._without_new(portion)).taken:
                 continue
+            if lost and not (portion := self._without_lost(portion, lost)).taken:
+                continue
             await self._demand_committed(ledger, {ref.batch_id for _, ref in portion.taken or () if ref is not None})
             prepared = await trio.to_thread.run_sync(prepare_part, portion, self._origin, patient, progress)
-            with self._passing_over(prepared.operation.batch_id):
-                receipt = await keep_and_commit(ledger, self._vault, prepared, silent, self._replicas)
-                self._count(prepared.manifest, receipt)
-                self.unjudged += prepared.unjudged
-            if prepared.operation.batch_id in self._lost:
-                for place, _ in portion.taken or ():
-                    self._charts.leave_out(LOST_BEFORE, portion.items[place].place)
+            try:
+                with self._passing_over(prepared.operation.batch_id):
+                    receipt = await keep_and_commit(ledger, self._vault, prepared, silent, self._replicas)
+                    self._count(prepared.manifest, receipt)
+                    self.unjudged += prepared.unjudged
+            except BatchLost as error:
+                self._refusal = error  # It matters more than any plain repeat.
+                lost.update(_name_of(portion.items[place]) for place, _ in portion.taken or ())
+                self._without_lost(portion, lost)
             else:
                 await trio.to_thread.run_sync(standing.add, prepared.manifest)
         standing.is_repeat = False
+
+    def _without_lost(self, portion: ChartPart, lost: Collection[tuple[str, str]]) -> ChartPart:
+        """Leave out all versions of the records of a lost batch. A later one would be stored as another record."""
+        kept = []
+        for one in portion.taken or ():
+            if _name_of(item := portion.items[one[0]]) in lost:
+                self._charts.leave_out(LOST_BEFORE, item.place)
+            else:
+                kept.append(one)
+        return replace(portion, taken=kept)
 
     def _without_new(self, portion: ChartPart) -> ChartPart:
         """Leave out the records that the chart lacks. An erasure keeps no trace by which to tell which it has taken."""
@@ -152,12 +164,13 @@ class IngestRun:
         """Note a batch that is already on the ledger, and carry on."""
         try:
             yield
+        except BatchLost:
+            raise
         except (Refused, Rejected) as error:
             if error.code is not Code.E_DUP:
                 raise
-            self._refusal = error
-            is_lost = isinstance(error, Rejected) and error.detail == LOST_SINCE
-            (self._lost if is_lost else self.known).append(batch_id)
+            self._refusal = self._refusal or error
+            self.known.append(batch_id)
 
     async def _judged(
         self, ledger: LedgerClient, part: ChartPart, patient: Patient, standing: ChartComparison
@@ -194,6 +207,11 @@ class IngestRun:
         for place in standing.older:
             self._charts.leave_out(OLDER_VERSION, place)
             self._has_left_out = True
+
+
+def _name_of(item: ExtractedResource) -> tuple[str, str]:
+    """Return what the versions of a record have in common."""
+    return item.resource_type, str(item.resource.get("id") or item.place)
 
 
 def _from(progress: Progress, before: int, total: int, done: int, _: int) -> None:

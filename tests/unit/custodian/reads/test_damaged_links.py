@@ -32,6 +32,7 @@ from tests.unit.gateway.labels.test_belonging import number, restrict, restrict_
 from tests.unit.gateway.labels.test_merged_labels import PIDS, take, under
 from tests.unit.gateway.labels.test_other_charts import OWN, TIED, VISIT
 from tests.unit.gateway.labels.test_stay_copies import erase
+from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.vaults import vault_place
 
 pytestmark = pytest.mark.slow
@@ -217,6 +218,28 @@ async def test_repeating_the_ingest_of_a_lost_batch_leaves_the_loss_to_the_repai
                 await by_ingest(place, allergy)
             assert await place.hospital.dispatcher.lost.may_lack_batch(place.hospital.ledger, ANN)
         assert shown(await place.ask("GET", "AllergyIntolerance?patient=ann")) == {"nuts"}
+
+
+async def test_the_later_versions_of_a_lost_record_are_left_out_too(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        versions = (under("ann", "Observation/result", meta={"versionId": one}, language=one) for one in "21")
+        history = {"resourceType": "Bundle", "type": "history", "entry": [{"resource": one} for one in versions]}
+        await by_ingest(place, history)
+        first, second = (one.batch_id for one in place.hospital.ward.vault.chart(ANN))
+        with without(place, first), without(place, second), pytest.raises(Rejected, match="vault repair"):
+            await by_ingest(place, history)
+        assert len([*place.hospital.ward.vault.chart(ANN)]) == 2
+
+
+async def test_a_lost_relabelling_holds_up_no_ingest_and_shows_nothing(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await by_ingest(place, under("ann", "Observation/load", encounter=to("Encounter/clinic")))
+        await by_ingest(place, clinic := under("ann", "Encounter/clinic", **HIV))
+        with without(place, records(place)["load"][0].batch_id):
+            before = records(place)["clinic"]
+            await by_ingest(place, clinic | {"status": "finished"})
+            assert records(place)["clinic"] != before
+            assert '"load"' not in (await place.ask("GET", "Observation?patient=ann")).text
 
 
 async def test_an_update_of_a_record_in_a_lost_batch_is_to_be_repeated(tmp_path):
