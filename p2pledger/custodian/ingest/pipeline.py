@@ -20,6 +20,7 @@ from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_op
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
+from p2pledger.health.fhir.identity import is_server_id, source_of
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
@@ -29,6 +30,9 @@ from p2pledger.records.objects.replicas import Replicas
 from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.service.database.locks import Locks
 from p2pledger.wallet.keyring import Patient
+
+_Name = tuple[str, str, str]
+"""What the versions of a record in one ingest have in common: its type, its id and its server."""
 
 
 class IngestRun:
@@ -113,11 +117,11 @@ class IngestRun:
         standing.is_repeat = is_whole
         judged = await self._judged(ledger, part, patient, standing)
         portions = standing.portions(replace(part, judged=judged), is_begun=is_begun)
-        lost = set[tuple[str, str]]()
+        lost = set[_Name]()
         while (portion := await trio.to_thread.run_sync(next, portions, None)) is not None:
             if is_begun and standing.has_erasures and not (portion := self._without_new(portion)).taken:
                 continue
-            if lost and not (portion := self._without_lost(portion, lost)).taken:
+            if lost and not (portion := self._without_lost(portion, patient.pid, lost)).taken:
                 continue
             await self._demand_committed(ledger, {ref.batch_id for _, ref in portion.taken or () if ref is not None})
             prepared = await trio.to_thread.run_sync(prepare_part, portion, self._origin, patient, progress)
@@ -128,21 +132,25 @@ class IngestRun:
                     self.unjudged += prepared.unjudged
             except BatchLost as error:
                 self._refusal = error  # It matters more than any plain repeat.
-                lost.update(_name_of(portion.items[place]) for place, _ in portion.taken or ())
-                self._without_lost(portion, lost)
+                lost.update(self._name_of(portion.items[place], patient.pid) for place, _ in portion.taken or ())
+                self._without_lost(portion, patient.pid, lost)
             else:
                 await trio.to_thread.run_sync(standing.add, prepared.manifest)
         standing.is_repeat = False
 
-    def _without_lost(self, portion: ChartPart, lost: Collection[tuple[str, str]]) -> ChartPart:
+    def _without_lost(self, portion: ChartPart, pid: bytes, lost: Collection[_Name]) -> ChartPart:
         """Leave out all versions of the records of a lost batch. A later one would be stored as another record."""
         kept = []
         for one in portion.taken or ():
-            if _name_of(item := portion.items[one[0]]) in lost:
+            if self._name_of(item := portion.items[one[0]], pid) in lost:
                 self._charts.leave_out(LOST_BEFORE, item.place)
             else:
                 kept.append(one)
         return replace(portion, taken=kept)
+
+    def _name_of(self, item: ExtractedResource, pid: bytes) -> _Name:
+        name = self._origin.known_by(item, pid)
+        return item.resource_type, name if is_server_id(name) else item.place, source_of(item, self._origin.source)
 
     def _without_new(self, portion: ChartPart) -> ChartPart:
         """Leave out the records that the chart lacks. An erasure keeps no trace by which to tell which it has taken."""
@@ -207,11 +215,6 @@ class IngestRun:
         for place in standing.older:
             self._charts.leave_out(OLDER_VERSION, place)
             self._has_left_out = True
-
-
-def _name_of(item: ExtractedResource) -> tuple[str, str]:
-    """Return what the versions of a record have in common."""
-    return item.resource_type, str(item.resource.get("id") or item.place)
 
 
 def _from(progress: Progress, before: int, total: int, done: int, _: int) -> None:
