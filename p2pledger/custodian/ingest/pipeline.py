@@ -1,6 +1,7 @@
 """Ingest charts into the vault and the ledger, one batch at a time. An interrupted run resumes where it stopped."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -20,7 +21,7 @@ from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_op
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.ingest.stay_copies import StayCopies
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
-from p2pledger.health.fhir.identity import is_server_id, source_of
+from p2pledger.health.fhir.identity import is_server_id, may_be_same_source, source_of
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
@@ -31,8 +32,8 @@ from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.service.database.locks import Locks
 from p2pledger.wallet.keyring import Patient
 
-_Name = tuple[str, str, str]
-"""What the versions of a record in one ingest have in common: its type, its id and its server."""
+_Lost = defaultdict[tuple[str, str], set[str]]
+"""The servers of the incoming records whose batches are lost, by type and id."""
 
 
 class IngestRun:
@@ -117,7 +118,7 @@ class IngestRun:
         standing.is_repeat = is_whole
         judged = await self._judged(ledger, part, patient, standing)
         portions = standing.portions(replace(part, judged=judged), is_begun=is_begun)
-        lost = set[_Name]()
+        lost = _Lost(set)
         while (portion := await trio.to_thread.run_sync(next, portions, None)) is not None:
             if is_begun and standing.has_erasures and not (portion := self._without_new(portion)).taken:
                 continue
@@ -132,25 +133,27 @@ class IngestRun:
                     self.unjudged += prepared.unjudged
             except BatchLost as error:
                 self._refusal = error  # It matters more than any plain repeat.
-                lost.update(self._name_of(portion.items[place], patient.pid) for place, _ in portion.taken or ())
+                for item in (portion.items[place] for place, _ in portion.taken or ()):
+                    lost[self._name_of(item, patient.pid)].add(source_of(item, self._origin.source))
                 self._without_lost(portion, patient.pid, lost)
             else:
                 await trio.to_thread.run_sync(standing.add, prepared.manifest)
         standing.is_repeat = False
 
-    def _without_lost(self, portion: ChartPart, pid: bytes, lost: Collection[_Name]) -> ChartPart:
+    def _without_lost(self, portion: ChartPart, pid: bytes, lost: _Lost) -> ChartPart:
         """Leave out all versions of the records of a lost batch. A later one would be stored as another record."""
         kept = []
         for one in portion.taken or ():
-            if self._name_of(item := portion.items[one[0]], pid) in lost:
+            source = source_of(item := portion.items[one[0]], self._origin.source)
+            if any(may_be_same_source(source, other) for other in lost.get(self._name_of(item, pid), ())):
                 self._charts.leave_out(LOST_BEFORE, item.place)
             else:
                 kept.append(one)
         return replace(portion, taken=kept)
 
-    def _name_of(self, item: ExtractedResource, pid: bytes) -> _Name:
+    def _name_of(self, item: ExtractedResource, pid: bytes) -> tuple[str, str]:
         name = self._origin.known_by(item, pid)
-        return item.resource_type, name if is_server_id(name) else item.place, source_of(item, self._origin.source)
+        return item.resource_type, name if is_server_id(name) else item.place
 
     def _without_new(self, portion: ChartPart) -> ChartPart:
         """Leave out the records that the chart lacks. An erasure keeps no trace by which to tell which it has taken."""

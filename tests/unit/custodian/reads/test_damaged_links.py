@@ -222,7 +222,8 @@ async def test_repeating_the_ingest_of_a_lost_batch_leaves_the_loss_to_the_repai
 
 async def test_the_later_versions_of_a_lost_record_are_left_out_too(tmp_path):
     async with vault_place(tmp_path, 4, sample=False) as place:
-        versions = (under("ann", "Observation/result", meta={"versionId": one}, language=one) for one in "21")
+        metas = {"versionId": "2", "source": "https://lab.example/fhir"}, {"versionId": "1"}
+        versions = (under("ann", "Observation/result", meta=one) for one in metas)
         history = {"resourceType": "Bundle", "type": "history", "entry": [{"resource": one} for one in versions]}
         await by_ingest(place, history)
         first, second = (one.batch_id for one in place.hospital.ward.vault.chart(ANN))
