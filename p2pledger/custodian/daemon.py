@@ -392,6 +392,9 @@ class VaultProcess:
             "merged labels": [
                 partial(repeat, "merged labels", RELABEL_EVERY_S, dispatcher.merged_labels.relabel_waiting)
             ],
+            "repaired labels": [
+                partial(repeat, "repaired labels", RELABEL_EVERY_S, dispatcher.repaired_labels.relabel_waiting)
+            ],
             "patient survey": [partial(repeat, "patient survey", SURVEY_EVERY_S, self._survey)],
             "emergency openings": [dispatcher.summaries.anchor_always],
             "staff checks": [staff.check_always, staff.suspend_deactivated_always, staff.retry_deferred_forever],

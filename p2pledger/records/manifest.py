@@ -336,6 +336,11 @@ class Manifest(Record, frozen=True):
         return found
 
     @property
+    def is_during_loss(self) -> bool:
+        """Whether the batch was ingested while its chart may have lacked another one."""
+        return any(one.name == DURING_LOSS for one in self.handles)
+
+    @property
     def revisions(self) -> Mapping[int, RecordRef]:
         """The previous version of each record that is a new version, by index."""
         named = ((one.handle, _REVISION.fullmatch(one.name)) for one in self.handles)

@@ -29,6 +29,9 @@ class Whole(Value, frozen=True):
     """If given, the whole is a class (`compartments.further_classes`), and `compartments` are the record's in it."""
     is_by_loss: bool = False
     """Whether the doubt comes from links that are lost or cannot be read, so that a repair may confirm it."""
+    authors: frozenset[bytes] = frozenset()
+    month: int | None = None
+    """This and `authors` are those of another copy of the record (`loss_copies`)."""
 
     @staticmethod
     def excluded_by(consents: Iterable[Consent]) -> "Whole":
@@ -120,8 +123,11 @@ def restricted(consents: Iterable[Consent], wholes: Iterable[Whole], handles: Co
 
 def with_wholes(request: AccessRequest, wholes: Collection[Whole]) -> AccessRequest:
     """Return a request as restrictions must see it. What it leaves undeclared already matches every restriction."""
+    months = [*(request.months or ()), *(one.month for one in wholes if one.month is not None)]
     return structs.replace(
         request,
+        months=request.months and (min(months), max(months)),
+        authors=request.authors and (*request.authors, *(x for one in wholes for x in one.authors)),
         encounters=request.encounters and (*request.encounters, *(x for one in wholes for x in one.encounters)),
         records=request.records and (*request.records, *(x for one in wholes for x in one.records)),
         classes=request.classes and (*request.classes, *(x for one in wholes for x in one.classes)),

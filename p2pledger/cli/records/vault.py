@@ -231,8 +231,6 @@ def repair(connection: Connection, restore: bool) -> None:
             f"erased records still have {counted(len(done.erased), 'object')}. Run 'erase recheck' here, and ask the "
             "holders of copies to run 'erase replica'"
         )
-    if mended.restored:
-        say("records that were filed during the loss may lack an inherited label: run 'record relabel --renew'")
     if done.unnamed:
         say(f"{counted(done.unnamed, 'object')} without a manifest stayed at the replicas")
     _say_failures(mended.failures)

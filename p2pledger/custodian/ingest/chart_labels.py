@@ -27,6 +27,7 @@ from p2pledger.health.fhir.sensitivity import Label, by_reason, coding_of, cover
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Rejected
+from p2pledger.records.loss_copies import shared_labels
 from p2pledger.records.manifest import Manifest, ManifestEntry, encounter_name
 from p2pledger.records.vault import Vault
 
@@ -87,6 +88,8 @@ class _Chart:
     relabelled: frozenset[bytes]
     by_diagnosis: Sequence[set[Label]]
     """For each of `latest`, the labels that its reduced copy lacks, and that therefore came from diagnoses."""
+    of_copies: Mapping[RecordRef, set[Label]]
+    """The labels that records lack, and that their `loss_copies` have."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +122,7 @@ class ChartLabeller:
         return Arrival(judged, heirs, frozenset(unreadable), chart.relabelled)
 
     def merge(self, pid: bytes) -> Arrival:
-        """Return what follows for the stored records from the merges of a chart. Without labels, none is opened."""
+        """Return what follows for the stored records from a merge or a repair. Without labels, none is opened."""
         chart, unreadable = self._chart(pid, (), lambda _: True), set[RecordRef]()
         is_needed = any(_is_sensitive(entry) for _, entry in chart.latest)
         heirs = _heirs(chart, self._spread(pid, self._held(chart, unreadable))) if is_needed else []
@@ -168,7 +171,10 @@ class ChartLabeller:
         found, relabelled = dict[RecordRef, Stored](), set[bytes]()
         revised, copied = set(replaced), set[RecordRef]()
         copies = defaultdict[RecordRef, list[ManifestEntry]](list)
+        marked = set[bytes]()
         for manifest in (one for member in (pid, *self.merged.get(pid, ())) for one in self.vault.chart(member)):
+            if manifest.is_during_loss:
+                marked.add(manifest.pid)
             for entry in manifest.entries:
                 if entry.resource_type == "Encounter" and entry.original:
                     copies[entry.original].append(entry)
@@ -182,15 +188,20 @@ class ChartLabeller:
         latest = [one for ref, one in found.items() if ref not in revised and ref not in copied]
         former = [one for ref, one in found.items() if ref in revised and _is_sensitive(one[1])]
         by_diagnosis = [_lacking_in(copies.get(one.ref(entry.index), ()), entry) for one, entry in latest]
-        return _Chart(latest, former, frozenset(relabelled), by_diagnosis)
+        of_copies = {ref: x for member in marked for ref, x in shared_labels([*self.vault.chart(member)]).items()}
+        return _Chart(latest, former, frozenset(relabelled), by_diagnosis, of_copies)
 
     def _held(self, chart: _Chart, unreadable: set[RecordRef] | None) -> list[RecordFacts]:
-        """Return the facts about the latest versions, with the labels that only their manifests know."""
+        """Return the facts about the latest versions, with the labels that only their manifests or copies have."""
         if not chart.latest:
             return []
         facts = self._facts(chart.latest, unreadable)
         explained = spread([*facts, *self._facts(chart.former, set())], is_wide=True)
-        return _with_unexplained(facts, chart, explained[: len(facts)])
+        facts = _with_unexplained(facts, chart, explained[: len(facts)])
+        shared = (chart.of_copies.get(manifest.ref(entry.index)) for manifest, entry in chart.latest)
+        return [
+            replace(one, own=one.own | labels) if labels else one for one, labels in zip(facts, shared, strict=True)
+        ]
 
     def _facts(self, stored: Sequence[Stored], unreadable: set[RecordRef] | None) -> list[RecordFacts]:
         """Return the facts about stored records. A damaged one is added to `unreadable`, or raises if that is None."""

@@ -9,6 +9,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import patient_consents, patient_status
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_records, earlier_stays
+from p2pledger.custodian.ingest.label_gaps import LabelGaps
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
 from p2pledger.custodian.patients.reviews import ReviewRows
@@ -39,7 +40,8 @@ async def ingest_context(
 
     Pass None as `capsules` if nobody but the custodian and the patient may ever read the records. Pass the custodian's
     `tables`, so that corrections also keep the restrictions of duplicates that the chain does not know of, and
-    those that a lost batch may pass on. The vault service also passes its own `lost`.
+    those that a lost batch may pass on, and so that a damaged chart is relabelled after its repair. The vault service
+    also passes its own `lost`.
     """
     pids = [patient.pid for patient in patients]
     # This order matters: a merge stops being unconfirmed only after the chain has it.
@@ -47,12 +49,13 @@ async def ingest_context(
     await require_tip(ledger)  # Records are marked for the exclusions in these consents, so none may be missing.
     found = {pid: await _own_and_merged_consents(ledger, pid) for pid in pids}
     for pid, others in unconfirmed.items():
-        found[pid][1].extend([one for other in others for one in await excluding_consents(ledger, other)])
+        found[pid][1].update({other: await excluding_consents(ledger, other) for other in others})
     consents = {pid: own for pid, (own, _) in found.items()}
     if lost is None and tables is not None:
         lost = LostRecords.without_service(tables, vault)
     separated = {} if tables is None else await _hidden_by_separated(ledger, tables, pids)
-    linked = {pid for pid, held in consents.items() if Whole.excluded_by(held)}.union(separated, *separated.values())
+    linked = {*pids}.union(*(merged for _, merged in found.values()), *separated.values())
+    gaps = None if lost is None else LabelGaps(lost)
     return IngestContext(
         custodian,
         capsules=capsules,
@@ -65,9 +68,10 @@ async def ingest_context(
         excluded={pid: excluded(held) for pid, held in consents.items()},
         excluded_months={pid: excluded_months(held) for pid, held in consents.items()},
         consents=consents,
-        merged_consents={pid: merged for pid, (_, merged) in found.items()},
+        merged_consents={pid: [x for held in merged.values() for x in held] for pid, (_, merged) in found.items()},
         hidden_by_separated=separated,
-        lacking_links=() if lost is None else {pid for pid in sorted(linked) if await lost.may_lack_batch(ledger, pid)},
+        lacking_links=() if gaps is None else await gaps.note_lost(ledger, linked),
+        note_damaged=None if gaps is None else gaps.note_damaged,
     )
 
 
@@ -97,10 +101,12 @@ async def _hidden_by_separated(
     return found
 
 
-async def _own_and_merged_consents(ledger: LedgerClient, pid: bytes) -> tuple[list[Consent], list[Consent]]:
-    """Return a patient's `excluding_consents`, and those of the identities that she is merged with."""
+async def _own_and_merged_consents(
+    ledger: LedgerClient, pid: bytes
+) -> tuple[list[Consent], dict[bytes, list[Consent]]]:
+    """Return a patient's `excluding_consents`, and by pid those of the identities that she is merged with."""
     if await has_operation(ledger, Restrict):
         held = await patient_consents(ledger, pid)
-        return with_exclusions(held), [one for _, other in held.merged for one in with_exclusions(other)]
+        return with_exclusions(held), {other.pid: with_exclusions(other) for _, other in held.merged}
     merges = (await patient_status(ledger, pid)).merged
-    return await ledger.consents(pid), [one for merge in merges for one in await ledger.consents(merge.pid)]
+    return await ledger.consents(pid), {merge.pid: await ledger.consents(merge.pid) for merge in merges}

@@ -16,6 +16,7 @@ from p2pledger.custodian.ingest.merged_charts import for_merged_chart
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.resealing import reseal_records
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
+from p2pledger.custodian.reads.lost_records import is_replaced
 from p2pledger.health import state_keys
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.erasure import ErasedOf
@@ -50,8 +51,14 @@ class HeirRelabeller:
         Return the new batches of this patient's own chart. Raises as `keep_and_commit` does.
         """
         self.unreadable |= arrival.unreadable
+        if arrival.unreadable and self.origin.note_damaged is not None:
+            await trio.to_thread.run_sync(self.origin.note_damaged, patient.pid, arrival.unreadable)
         found = [Relabelled(*stored, labels) for stored, labels in arrival.heirs]
         heirs = await not_erased(ledger, [one for one in found if one.ref not in superseded])
+        if (
+            self.origin.lacking_links
+        ):  # Nobody gets a replaced version, and its successor is relabelled when it is back.
+            heirs = [one for one in heirs if not await is_replaced(ledger, one.ref)]
         needed = sorted({*arrival.relabelled_before, *(one.batch.batch_id for one in heirs)})
         interrupted = [one for one in needed if await ledger.current(state_keys.batch(one)) is None]
         await commit_missing(ledger, self.vault, interrupted, self.replicas)

@@ -171,7 +171,9 @@ class IngestContext:
     hidden_by_separated: Mapping[bytes, Mapping[bytes, Whole]] = field(default_factory=dict)
     """By pid, her former duplicates who exclude visits or records, with what they exclude."""
     lacking_links: Collection[bytes] = ()
-    """The pids whose charts may lack a batch that ties records to an excluded visit or record."""
+    """The pids whose charts may lack a batch."""
+    note_damaged: Callable[[bytes, Collection[RecordRef]], None] | None = None
+    """Is told, with a pid, of the records that could not be read while her chart was labelled."""
 
     @property
     def month(self) -> int:

@@ -17,7 +17,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.reads.linked_records import LinkedRecord, has_unreadable_visit, with_carried_links, with_link
 from p2pledger.custodian.reads.lost_records import LostRecords
 from p2pledger.custodian.reads.related_classes import RelatedClasses
-from p2pledger.custodian.reads.whole_marks import Wholes, marked_wholes
+from p2pledger.custodian.reads.whole_marks import Wholes, joined, marked_wholes
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.fhir.belonging import RecordTies, with_refiled_visits
 from p2pledger.health.fhir.compartments import RESULT_TYPES
@@ -29,10 +29,11 @@ from p2pledger.health.fhir.resources import local_id
 from p2pledger.health.fhir.ties import Tie
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Rejected
+from p2pledger.records.loss_copies import leaf_wholes, shared_wholes
 from p2pledger.records.manifest import Manifest, ManifestEntry, copies_name, copies_of, encounter_name
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
-from p2pledger.records.wholes import Whole, denied_classes
+from p2pledger.records.wholes import Whole, denied_classes, denied_scopes
 from p2pledger.wallet.keyring import Custodian
 
 _RECORDS_MAX = 100_000
@@ -67,7 +68,13 @@ class ChartWholes:
         if handles is None or not denied:
             return found
         by_class = self._cached(("classes", pid), [pid], denied, partial(self._by_class, pid, handles, denied))
-        return {**found, **{ref: found.get(ref, frozenset()) | wholes for ref, wholes in by_class.items()}}
+        return joined(found, by_class)
+
+    def of_copies(self, pid: bytes, consents: Sequence[Consent]) -> Wholes:
+        """Return the class, authors and month that a record has through a copy of it (`loss_copies`). It blocks."""
+        periods = {one.months for one in denied_scopes(consents) if one.months}
+        chart = partial(self._vault.chart, pid)
+        return self._cached(("copies", pid), [pid], periods, lambda: (leaf_wholes([*chart()], periods), ()))
 
     def of(self, pid: bytes, excluded: Whole, *, lacks_links: bool = False) -> Wholes:
         """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
@@ -184,8 +191,10 @@ class ChartWholes:
                 return frozenset(whole for name in one.ties.classes for whole in classes.get(name, ()))
             return frozenset(whole.by_lost_link() for wholes in classes.values() for whole in wholes)
 
-        stored = self._chart([*self._vault.chart(pid)], may_be_denied)
-        return {one.ref: wholes for one in stored if (wholes := wholes_of(one))}, stored
+        manifests = [*self._vault.chart(pid)]
+        stored = self._chart(manifests, may_be_denied)
+        found = {one.ref: wholes for one in stored if (wholes := wholes_of(one))}
+        return joined(found, shared_wholes(manifests, found)), stored
 
     def _chart(
         self, manifests: Sequence[Manifest], is_wanted: Callable[[ManifestEntry], bool] = bool

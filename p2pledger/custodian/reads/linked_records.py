@@ -10,7 +10,8 @@ from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.ties import Tie
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.records.manifest import DURING_LOSS, Manifest, ManifestEntry
+from p2pledger.records.loss_copies import loss_copies
+from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.version_history import Lineage
 
 
@@ -35,7 +36,7 @@ def with_carried_links(stored: Sequence[LinkedRecord], manifests: Sequence[Manif
     latest = [one for one in stored if lineage.later(one.ref) is None]
     tagged = {one.ref for one in latest if one.ties.keeps_earlier_links}
     stored = [_with_earlier(one, before, lineage) if one.ref in tagged else one for one in stored]
-    twice = _stored_twice(latest, manifests, lineage)
+    twice = _stored_twice(latest) | {one.ref(entry.index) for (one, entry), *_ in loss_copies(manifests)}
     return [
         with_link(one, Tie.VERSION, Link(one.ties.kind, one.ties.id)) if one.ref in twice else one for one in stored
     ]
@@ -53,26 +54,18 @@ def _with_earlier(record: LinkedRecord, before: Mapping[RecordRef, LinkedRecord]
     return record
 
 
-def _stored_twice(latest: Iterable[LinkedRecord], manifests: Sequence[Manifest], lineage: Lineage) -> set[RecordRef]:
-    """Return one copy of each record that was ingested again as a new one, as happens while its batch is lost.
+def _stored_twice(latest: Iterable[LinkedRecord]) -> set[RecordRef]:
+    """Return one copy of each record that was ingested again as a new one, unless it names another visit.
 
-    Protocol version 1 stores every correction as a new record, so copies under different visits stay apart unless one
-    of them was ingested during a loss. Otherwise an allergy would be hidden with the visit that it was misfiled under.
+    Protocol version 1 stores every correction as a new record, and an allergy must not be hidden with the visit that it
+    was misfiled under.
     """
     by_name = defaultdict[tuple[str, str], list[LinkedRecord]](list)
     for one in latest:
         if one.entry.fhir_id:
             by_name[one.ties.kind, one.ties.id].append(one)
     same = [some for some in by_name.values() if len(some) > 1 and not are_several({one.source for one in some})]
-    if not same:
-        return set()
-    during_loss = {one.batch_id for one in manifests if any(x.name == DURING_LOSS for x in one.handles)}
-
-    def is_refiled(copies: Sequence[LinkedRecord]) -> bool:
-        visits = {one.entry.encounter for one in copies if one.entry.encounter} - {UNKNOWN}
-        return len(visits) > 1 and during_loss.isdisjoint(lineage.first(one.ref).batch_id for one in copies)
-
-    return {some[0].ref for some in same if not is_refiled(some)}
+    return {some[0].ref for some in same if len({one.entry.encounter or UNKNOWN for one in some} - {UNKNOWN}) < 2}
 
 
 def with_link(record: LinkedRecord, tie: Tie, link: Link) -> LinkedRecord:

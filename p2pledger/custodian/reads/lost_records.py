@@ -71,10 +71,12 @@ class LostRecords:
 
     async def may_lack_batch(self, ledger: LedgerClient, pid: bytes) -> bool:
         """Return whether a chart may lack a batch with unerased records. Raises Unavailable too."""
-        if await self.is_in_doubt():
-            return True
+        return await self.is_in_doubt() or bool(await self.lacking(ledger, pid))
+
+    async def lacking(self, ledger: LedgerClient, pid: bytes) -> list[LostBatch]:
+        """Return the batches with unerased records that a chart is known to lack. Raises Unavailable too."""
         await self.notice(ledger, pid)
-        return bool(await unerased(ledger, await trio.to_thread.run_sync(self.of, [pid])))
+        return await unerased(ledger, await trio.to_thread.run_sync(self.of, [pid]))
 
     async def awaits_repair(self, ledger: LedgerClient, pids: Collection[bytes]) -> bool:
         """Return whether a repair may yet bring records back to these charts. Raises Unavailable too."""
@@ -196,6 +198,12 @@ async def erased_of(ledger: LedgerClient, batch_id: bytes) -> ErasedOf:
     """Return which of a batch's records are erased."""
     data = await ledger.current(state_keys.erased(batch_id))
     return NOTHING if data is None else decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
+
+
+async def is_replaced(ledger: LedgerClient, ref: RecordRef) -> bool:
+    """Return whether the chain has a later version of a record."""
+    data = await ledger.current(state_keys.version(ref.batch_id, ref.index))
+    return data is not None and decode_version(data).later is not None
 
 
 def accepted_as_lost(home: Home) -> set[str]:

@@ -13,7 +13,7 @@ from msgspec import structs
 from p2pledger.custodian.reads.chart_wholes import ChartWholes
 from p2pledger.custodian.reads.reader_judge import ReaderJudge
 from p2pledger.custodian.reads.related_classes import Related, RelatedClasses
-from p2pledger.custodian.reads.whole_marks import Wholes
+from p2pledger.custodian.reads.whole_marks import Wholes, joined
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, PolicyException
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.purposes import Purpose
@@ -60,6 +60,9 @@ class RecordSafeguards:
         lacks_links = bool(excluded or separated) and await links.lacks_links(judge.ledger, pid)
         find = partial(links.under, pid, consents, classes, lacks_links=lacks_links)
         wholes = await trio.to_thread.run_sync(find) if has_wholes else {}
+        binding = [*consents, *(one for _, other in judge.held.merged for one in with_exclusions(other))]
+        if restricts_by_origin(binding):
+            wholes = joined(wholes, await trio.to_thread.run_sync(links.of_copies, pid, binding))
         tied = frozenset[RecordRef]()
         for other, hidden in separated.items():
             either_lacks = lacks_links or await links.lacks_links(judge.ledger, other)

@@ -28,6 +28,11 @@ _LOST_SHAPES = tuple(_Shape(kind, names_visit=False, has_known_links=False) for 
 """The records in a lost batch that could pass an exclusion on."""
 
 
+def joined(first: Wholes, second: Wholes) -> Wholes:
+    """Return what each record belongs to by either."""
+    return {**first, **{ref: first.get(ref, frozenset()) | wholes for ref, wholes in second.items()}}
+
+
 def marked_wholes(
     stored: Sequence[LinkedRecord],
     lineage: Lineage,

@@ -22,6 +22,7 @@ from p2pledger.custodian.emergency.reasons import EmergencyReasons
 from p2pledger.custodian.emergency.summaries import Summaries
 from p2pledger.custodian.hospital_rules import answer_rules
 from p2pledger.custodian.ingest.label_files import LabelFiles
+from p2pledger.custodian.ingest.label_gaps import LabelGaps
 from p2pledger.custodian.ingest.labelling import LabellingFailed
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.naming.gateway_addresses import note_gateway
@@ -60,6 +61,7 @@ from p2pledger.custodian.writes.intake import RecordIntake
 from p2pledger.custodian.writes.merged_labels import MergedLabels
 from p2pledger.custodian.writes.misfiled_records import MisfiledRecords
 from p2pledger.custodian.writes.numbered_records import find_numbered
+from p2pledger.custodian.writes.repaired_labels import RepairedLabels
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
 from p2pledger.health.consent import older_form
@@ -268,6 +270,7 @@ class CustodianDispatcher:
             lost=self.lost,
         )
         self.merged_labels = MergedLabels(tables, self._intake)
+        self.repaired_labels = RepairedLabels(LabelGaps(self.lost), self._intake)
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._readers = ReaderDirectory(ledger)
         self.filters = RecordFilters(self._readers, self._lists, AccessScopes(tables), SearchableElements(vault))

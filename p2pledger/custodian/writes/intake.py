@@ -23,10 +23,12 @@ from p2pledger.custodian.ingest.context import ingest_context
 from p2pledger.custodian.ingest.corrections import Corrections
 from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.label_files import LabelFiles
+from p2pledger.custodian.ingest.label_gaps import LabelGaps
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.merged_charts import Merged, locked_charts
 from p2pledger.custodian.ingest.reingest import ChartComparison, supersede_operations
 from p2pledger.custodian.ingest.seal import (
+    Capsules,
     IngestContext,
     PreparedBatch,
     batch_id_of,
@@ -218,13 +220,22 @@ class RecordIntake:
         """Relabel the records that inherit across the merges of a chart. Raises like `take`."""
         async with self._slots, self._locked(pid) as merged:
             filled = await trio.to_thread.run_sync(lambda: [one for one in merged if any(self.vault.chart(one))])
-            if len(filled) < 2:  # As at a hospital without a vault, which may have no threshold key either.
-                return
-            patient = await self._patient(pid)
-            context = await self._ingest_context(TakeIn(b"", ()), [patient], merged)
-            arrival = await trio.to_thread.run_sync(self._labeller(context).merge, pid)
-            await self._relabel_heirs(_PlannedBatches(arrivals=[(patient, arrival)]), context)
-            await self._renew_copies(context, patient)
+            if len(filled) > 1:  # A hospital without a vault has none, and may have no threshold key either.
+                await self._relabel(pid, merged, await self._capsules())
+            elif self.lost is not None:
+                await LabelGaps(self.lost).note_lost(self.ledger(), merged)
+
+    async def relabel(self, pid: bytes) -> None:
+        """Give a chart's records the labels that they lack, or else withhold them. Raises like `take`."""
+        async with self._slots, self._locked(pid) as merged:
+            await self._relabel(pid, merged, await capsules_of(self.ledger()))
+
+    async def _relabel(self, pid: bytes, merged: Merged, capsules: Capsules | None) -> None:
+        patient = await self._patient(pid)
+        context = await self._context([patient], merged, capsules)
+        arrival = await trio.to_thread.run_sync(self._labeller(context).merge, pid)
+        await self._relabel_heirs(_PlannedBatches(arrivals=[(patient, arrival)]), context)
+        await self._renew_copies(context, patient)
 
     async def part(self, request: TakeFilePart) -> TakenReply:
         """Ingest one part of a large file. Raises like `take`."""
@@ -323,19 +334,25 @@ class RecordIntake:
             return EnrolmentRows(rows, self.custodian).was_enrolled_here(pid)
 
     async def _ingest_context(self, request: TakeIn, patients: Sequence[Patient], merged: Merged) -> IngestContext:
-        ledger = self.ledger()
-        capsules = await capsules_of(ledger)
-        if capsules is None:
+        return await self._context(patients, merged, await self._capsules(), request.source)
+
+    async def _capsules(self) -> Capsules:
+        if (capsules := await capsules_of(self.ledger())) is None:
             raise Unavailable("there is no threshold key yet, so no reader could decrypt these records; try later")
+        return capsules
+
+    async def _context(
+        self, patients: Sequence[Patient], merged: Merged, capsules: Capsules | None, source: str = ""
+    ) -> IngestContext:
         policy = await trio.to_thread.run_sync(self.labels.policy)
         context = await ingest_context(
-            ledger,
+            self.ledger(),
             self.vault,
             self.custodian,
             policy,
             patients,
             capsules,
-            request.source,
+            source,
             self.people.tables,
             self.lost,
         )

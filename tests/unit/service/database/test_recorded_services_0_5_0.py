@@ -16,6 +16,7 @@ from p2pledger.custodian.access_log.staff_searches import StaffSearches
 from p2pledger.custodian.backup import restore_losses
 from p2pledger.custodian.backup.vault import Backups
 from p2pledger.custodian.erasure.steps import EraseOrder, ErasureFiles
+from p2pledger.custodian.ingest.label_gaps import Gap, LabelGaps
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.naming.gateway_addresses import gateway_bases
 from p2pledger.custodian.naming.record import FhirServer, Naming, Service
@@ -275,6 +276,12 @@ def test_the_new_names_in_a_manifest(folder):
     assert manifest.skipped == {4: [RecordRef(OTHER, 2), RecordRef(ID, 7)]}
     assert manifest.links == {4: {"urn:uuid:1": "Condition/9"}}
     assert LABELLED_BUNDLE in [one.name for one in manifest.handles]
+
+
+def test_the_gaps_in_labelled_charts(tmp_path):
+    tables = Tables(tmp_path / "office.db", CUSTODIAN)
+    tables.put("gaps in labelled charts", dict.fromkeys([ANN, ANN + ID, ANN + ID + bytes.fromhex("00000102")], b""))
+    assert LabelGaps(LostRecords(tables, None)).all() == [Gap(ANN), Gap(ANN, ID), Gap(ANN, ID, 258)]
 
 
 def test_the_marks_in_records_and_leases_keep_their_spelling():

@@ -1,0 +1,78 @@
+"""Find the records that a chart has twice, because one was ingested again while its batch was lost.
+
+Without the loss they would be versions of one record, so they share their labels, and whatever hides one hides all.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+
+from p2pledger.health.fhir.identity import are_several
+from p2pledger.health.fhir.origins import UNKNOWN
+from p2pledger.health.fhir.sensitivity import Label, plain
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.vocabulary import Months
+from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.version_history import Lineage, last_versions
+from p2pledger.records.wholes import Whole
+
+Copies = Sequence[tuple[Manifest, ManifestEntry]]
+"""The latest version of each copy of one record."""
+
+
+def loss_copies(manifests: Sequence[Manifest]) -> list[Copies]:
+    """Return the copies of each such record in a chart."""
+    marked = {one.batch_id for one in manifests if one.is_during_loss}
+    if not marked:
+        return []
+    lineage, sources = Lineage(manifests), {one.batch_id: one.sources for one in manifests}
+    by_name = defaultdict[tuple[str, str], list[tuple[Manifest, ManifestEntry]]](list)
+    for manifest, entry in last_versions(manifests):
+        if entry.resource_id:
+            by_name[entry.resource_type, entry.resource_id].append((manifest, entry))
+
+    def are_copies(some: Copies) -> bool:
+        firsts = {lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some}
+        is_shared_name = not some[0][1].fhir_id and len(firsts) < len(some)  # Such as the number of an order.
+        servers = {sources[manifest.batch_id].get(entry.index, "") for manifest, entry in some}
+        return not (firsts.isdisjoint(marked) or is_shared_name or are_several(servers))
+
+    return [some for some in by_name.values() if len(some) > 1 and are_copies(some)]
+
+
+def shared_labels(manifests: Sequence[Manifest]) -> dict[RecordRef, set[Label]]:
+    """Return for each copy the labels that it lacks and another one has."""
+    found = dict[RecordRef, set[Label]]()
+    for some in loss_copies(manifests):
+        labels = {label for _, entry in some for label in plain(entry.labels)} - {"N"}
+        found |= {manifest.ref(entry.index): labels.difference(plain(entry.labels)) for manifest, entry in some}
+    return found
+
+
+def shared_wholes(
+    manifests: Sequence[Manifest], wholes: Mapping[RecordRef, Collection[Whole]]
+) -> dict[RecordRef, frozenset[Whole]]:
+    """Give all versions of each copy the wholes that the other copies have."""
+    found = dict[RecordRef, frozenset[Whole]]()
+    if groups := loss_copies(manifests):
+        lineage = Lineage(manifests)
+        for refs in ([manifest.ref(entry.index) for manifest, entry in some] for some in groups):
+            for ref in refs:
+                if shared := frozenset(one for other in refs if other != ref for one in wholes.get(other, ())):
+                    found |= dict.fromkeys((ref, *lineage.others([ref])), shared)
+    return found
+
+
+def leaf_wholes(manifests: Sequence[Manifest], periods: Collection[Months]) -> dict[RecordRef, frozenset[Whole]]:
+    """Return for each copy the class and authors of the others, and their months within these hidden periods."""
+    copies = {one.ref(entry.index): (one, entry) for some in loss_copies(manifests) for one, entry in some}
+    batches = {one.batch_id: one for one, _ in copies.values()}
+    leaves = {one.ref(leaf.index): leaf for one in batches.values() for leaf in one.leaves()}
+    stated = dict[RecordRef, set[Whole]]()
+    for ref, (_, entry) in copies.items():
+        leaf = leaves[ref]
+        stated[ref] = {
+            Whole(classes=frozenset(filter(None, [leaf.resource_class])), compartments=frozenset(leaf.compartments)),
+            Whole(authors=frozenset(leaf.authors), is_in_doubt=UNKNOWN in entry.authors),
+            *([Whole(month=leaf.month)] if any(first <= leaf.month <= last for first, last in periods) else ()),
+        }
+    return shared_wholes(manifests, stated) if stated else {}
