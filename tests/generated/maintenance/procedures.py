@@ -421,7 +421,7 @@ def follow_advice(world, member, findings):
         patients.import_identifiers(world)
     elif "'p2pledger vault repair'" in advice and not world.consortium.holder.is_lost:
         member.succeed("vault", "repair")
-    elif "'p2pledger member backup' again" in advice:
+    elif "'p2pledger member backup' again" in advice or "'p2pledger member backup', which saves" in advice:
         back_up_when_complete(world, member)
     elif "'p2pledger member drill'" in advice:
         back_up_when_complete(world, member)
