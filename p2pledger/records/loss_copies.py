@@ -4,7 +4,7 @@ Without the loss they would be versions of one record, so they share their label
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from p2pledger.health.fhir.identity import are_several
 from p2pledger.health.fhir.origins import UNKNOWN
@@ -39,10 +39,10 @@ def loss_copies(manifests: Sequence[Manifest]) -> list[Copies]:
     return [some for some in by_name.values() if len(some) > 1 and are_copies(some)]
 
 
-def shared_labels(manifests: Sequence[Manifest]) -> dict[RecordRef, set[Label]]:
+def shared_labels(groups: Iterable[Copies]) -> dict[RecordRef, set[Label]]:
     """Return for each copy the labels that it lacks and another one has."""
     found = dict[RecordRef, set[Label]]()
-    for some in loss_copies(manifests):
+    for some in groups:
         labels = {label for _, entry in some for label in plain(entry.labels)} - {"N"}
         found |= {manifest.ref(entry.index): labels.difference(plain(entry.labels)) for manifest, entry in some}
     return found

@@ -27,7 +27,7 @@ from p2pledger.health.fhir.sensitivity import Label, by_reason, coding_of, cover
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Rejected
-from p2pledger.records.loss_copies import shared_labels
+from p2pledger.records.loss_copies import loss_copies, shared_labels
 from p2pledger.records.manifest import Manifest, ManifestEntry, encounter_name
 from p2pledger.records.vault import Vault
 
@@ -90,6 +90,8 @@ class _Chart:
     """For each of `latest`, the labels that its reduced copy lacks, and that therefore came from diagnoses."""
     of_copies: Mapping[RecordRef, set[Label]]
     """The labels that records lack, and that their `loss_copies` have."""
+    copy_groups: Mapping[RecordRef, int]
+    """The `RecordLinks.copy_group` of each of those copies."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,14 +141,14 @@ class ChartLabeller:
     def today(self, pid: bytes, *, keeps_unexplained: bool) -> list[tuple[Stored, set[Label]]]:
         """Return a chart's records with the labels that they would get today. Raises as `Vault.open_record` does."""
         chart = self._chart(pid, (), lambda _: True)
-        facts = self._held(chart, None) if keeps_unexplained else self._facts(chart.latest, None)
+        facts = self._held(chart, None) if keeps_unexplained else self._latest_facts(chart, None)
         found = zip(chart.latest, self._spread(pid, facts), strict=True)
         return [(stored, labels) for stored, labels in found if stored[0].pid == pid]
 
     def stays(self, pid: bytes) -> ChartStays:
         """Return what is needed to reduce a chart's stays. A label that no diagnosis explains stays on them."""
         chart = self._chart(pid, (), _may_pass_on)
-        plain_facts = self._facts(chart.latest, set())
+        plain_facts = self._latest_facts(chart, set())
         explained = spread([*plain_facts, *self._facts(chart.former, set())], is_wide=True)[: len(plain_facts)]
         facts = _with_unexplained(plain_facts, chart, explained)
         stored = [{*plain(entry.labels)} - {"N"} for _, entry in chart.latest]
@@ -188,20 +190,29 @@ class ChartLabeller:
         latest = [one for ref, one in found.items() if ref not in revised and ref not in copied]
         former = [one for ref, one in found.items() if ref in revised and _is_sensitive(one[1])]
         by_diagnosis = [_lacking_in(copies.get(one.ref(entry.index), ()), entry) for one, entry in latest]
-        of_copies = {ref: x for member in marked for ref, x in shared_labels([*self.vault.chart(member)]).items()}
-        return _Chart(latest, former, frozenset(relabelled), by_diagnosis, of_copies)
+        groups = [some for member in marked for some in loss_copies([*self.vault.chart(member)])]
+        numbers = {one.ref(entry.index): number for number, some in enumerate(groups) for one, entry in some}
+        return _Chart(latest, former, frozenset(relabelled), by_diagnosis, shared_labels(groups), numbers)
 
     def _held(self, chart: _Chart, unreadable: set[RecordRef] | None) -> list[RecordFacts]:
         """Return the facts about the latest versions, with the labels that only their manifests or copies have."""
         if not chart.latest:
             return []
-        facts = self._facts(chart.latest, unreadable)
+        facts = self._latest_facts(chart, unreadable)
         explained = spread([*facts, *self._facts(chart.former, set())], is_wide=True)
         facts = _with_unexplained(facts, chart, explained[: len(facts)])
         shared = (chart.of_copies.get(manifest.ref(entry.index)) for manifest, entry in chart.latest)
         return [
             replace(one, own=one.own | labels) if labels else one for one, labels in zip(facts, shared, strict=True)
         ]
+
+    def _latest_facts(self, chart: _Chart, unreadable: set[RecordRef] | None) -> list[RecordFacts]:
+        """Return the facts about the latest versions, with the copies of one record tied together."""
+        facts = self._facts(chart.latest, unreadable)
+        for place, (manifest, entry) in enumerate(chart.latest if chart.copy_groups else ()):
+            if (group := chart.copy_groups.get(manifest.ref(entry.index))) is not None:
+                facts[place] = replace(facts[place], links=structs.replace(facts[place].links, copy_group=group))
+        return facts
 
     def _facts(self, stored: Sequence[Stored], unreadable: set[RecordRef] | None) -> list[RecordFacts]:
         """Return the facts about stored records. A damaged one is added to `unreadable`, or raises if that is None."""

@@ -55,9 +55,8 @@ class HeirRelabeller:
             await trio.to_thread.run_sync(self.origin.note_damaged, patient.pid, arrival.unreadable)
         found = [Relabelled(*stored, labels) for stored, labels in arrival.heirs]
         heirs = await not_erased(ledger, [one for one in found if one.ref not in superseded])
-        if (
-            self.origin.lacking_links
-        ):  # Nobody gets a replaced version, and its successor is relabelled when it is back.
+        if self.origin.lacking_links:
+            # Nobody gets a replaced version, and its lost successor is relabelled when it is back.
             heirs = [one for one in heirs if not await is_replaced(ledger, one.ref)]
         needed = sorted({*arrival.relabelled_before, *(one.batch.batch_id for one in heirs)})
         interrupted = [one for one in needed if await ledger.current(state_keys.batch(one)) is None]

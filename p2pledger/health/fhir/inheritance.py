@@ -124,6 +124,8 @@ class RecordLinks(Value, frozen=True):
     has_narrative: bool = False
     bare_numbers: tuple[tuple[str, str], ...] = ()
     """The type and value of each reference like `Encounter?identifier=V`, which matches that value in any system."""
+    copy_group: int | None = None
+    """The number that all copies of one record share, if a vault has it more than once. They inherit as one record."""
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordLinks":
@@ -386,6 +388,13 @@ class LabelGraph:
                     heirs[step][target].append(source)
                 for step in steps_from_referrer(record.kind, kind, is_wide=self._is_wide):
                     heirs[step][source].append(target)
+        first_copies = dict[int, int]()
+        for place, record in enumerate(self._records):
+            if record.copy_group is not None:
+                first = first_copies.setdefault(record.copy_group, place)
+                for step in Step:
+                    heirs[step][first].append(place)
+                    heirs[step][place].append(first)
         return heirs
 
     def _is_plan_of_stay(self, place: int) -> bool:

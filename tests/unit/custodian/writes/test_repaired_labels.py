@@ -2,6 +2,7 @@
 
 import pytest
 
+from p2pledger.custodian.ingest.label_settings import DEFAULTS, NEW_DEFAULTS
 from p2pledger.custodian.reads.lost_records import RESTORES
 from p2pledger.health.consent.restrictions import ChartPart
 from p2pledger.records.version_history import last_versions
@@ -12,7 +13,8 @@ from tests.unit.gateway.disclosure.test_care import admit
 from tests.unit.gateway.disclosure.test_upstream_consents import to
 from tests.unit.gateway.labels.test_belonging import number, restrict_part, shown
 from tests.unit.gateway.labels.test_merged_labels import take, under
-from tests.unit.gateway.labels.test_stay_copies import erase
+from tests.unit.gateway.labels.test_stay_copies import erase, stays
+from tests.unit.gateway.labels.test_stays import CARE, DELIRIUM, STAY, TELLING
 from tests.unit.gateway.sources.test_overlay import HIV
 from tests.unit.gateway.vaults import vault_place
 
@@ -158,3 +160,38 @@ async def test_a_period_between_the_dates_of_two_copies_hides_neither(tmp_path):
             await by_ingest(place, LOAD | {"effectiveDateTime": "2021-05-01"})
         restrict_part(place, ChartPart(months=(201901, 201912)))
         assert await results(place) == {"load"}
+
+
+_BARE, _REPORT = under("ann", "Observation/load"), under("ann", "DiagnosticReport/report")
+
+
+@pytest.mark.parametrize(
+    ("lost", "new", "later"),
+    [
+        ([CLINIC, _BARE], [LOAD], []),
+        ([_BARE], [LOAD], [CLINIC]),
+        ([_REPORT | HIV], [_REPORT | {"result": [to("Observation/load")]}, _BARE], []),
+    ],
+)
+async def test_a_label_passes_through_both_copies(tmp_path, lost, new, later):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await take(place, "ann", PULSE)
+        await take(place, "ann", *lost)
+        with without(place, records(place)[lost[0]["id"]][0].batch_id):
+            await take(place, "ann", *new)
+        await place.hospital.dispatcher.repaired_labels.relabel_waiting()
+        for one in later:
+            await take(place, "ann", one)
+        assert await results(place) == {"pulse"}
+
+
+@pytest.mark.parametrize(("labels", "statuses"), [(HIV, set()), ({}, {"in-progress", "finished"})])
+async def test_the_copies_of_a_stay_are_reduced_alike(tmp_path, labels, statuses):
+    (tmp_path / DEFAULTS).write_bytes(NEW_DEFAULTS)
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        await place.take(PULSE, *CARE)
+        await place.take(TELLING | labels, DELIRIUM)
+        with without(place, records(place)["delirium"][0].batch_id):
+            await place.take((TELLING if labels else STAY) | {"status": "finished"})
+        await results(place)
+        assert {one["status"] for one in await stays(place)} == statuses
