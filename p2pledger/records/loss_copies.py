@@ -5,13 +5,17 @@ Without the loss they would be versions of one record, so they share their label
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 
+from p2pledger.health.fhir.editing import parsed
 from p2pledger.health.fhir.identity import are_several
 from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.sensitivity import Label, plain
-from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.health.vocabulary import Months
+from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.records.wholes import Whole
 
@@ -19,8 +23,8 @@ Copies = Sequence[tuple[Manifest, ManifestEntry]]
 """The latest version of each copy of one record."""
 
 
-def loss_copies(manifests: Sequence[Manifest]) -> list[Copies]:
-    """Return the copies of each such record in a chart."""
+def loss_copies(manifests: Sequence[Manifest], vault: Vault | None) -> list[Copies]:
+    """Return the copies of each such record in a chart. Pass the `vault` if it can decrypt them. This call blocks."""
     marked = {one.batch_id for one in manifests if one.is_during_loss}
     if not marked:
         return []
@@ -32,11 +36,22 @@ def loss_copies(manifests: Sequence[Manifest]) -> list[Copies]:
 
     def are_copies(some: Copies) -> bool:
         firsts = {lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some}
-        is_shared_name = not some[0][1].fhir_id and len(firsts) < len(some)  # Such as the number of an order.
         servers = {sources[manifest.batch_id].get(entry.index, "") for manifest, entry in some}
-        return not (firsts.isdisjoint(marked) or is_shared_name or are_several(servers))
+        if firsts.isdisjoint(marked) or are_several(servers):
+            return False
+        # Without an id, the name is an identifier, which all results of one order may share.
+        return bool(some[0][1].fhir_id) or (len(firsts) == len(some) and (vault is None or _are_alike(some, vault)))
 
     return [some for some in by_name.values() if len(some) > 1 and are_copies(some)]
+
+
+def _are_alike(some: Copies, vault: Vault) -> bool:
+    """Return whether the records that can be read have the same code."""
+    codes = []
+    for manifest, entry in (one for one in some if one[1].media_type == FHIR_JSON):
+        with suppress(Rejected):
+            codes.append(parsed(vault.open_entry(manifest, entry)).resource.get("code"))
+    return all(one == codes[0] for one in codes)
 
 
 def shared_labels(groups: Iterable[Copies]) -> dict[RecordRef, set[Label]]:
@@ -49,11 +64,11 @@ def shared_labels(groups: Iterable[Copies]) -> dict[RecordRef, set[Label]]:
 
 
 def shared_wholes(
-    manifests: Sequence[Manifest], wholes: Mapping[RecordRef, Collection[Whole]]
+    groups: Sequence[Copies], manifests: Sequence[Manifest], wholes: Mapping[RecordRef, Collection[Whole]]
 ) -> dict[RecordRef, frozenset[Whole]]:
     """Give all versions of each copy the wholes that the other copies have."""
     found = dict[RecordRef, frozenset[Whole]]()
-    if groups := loss_copies(manifests):
+    if groups:
         lineage = Lineage(manifests)
         for refs in ([manifest.ref(entry.index) for manifest, entry in some] for some in groups):
             for ref in refs:
@@ -62,9 +77,9 @@ def shared_wholes(
     return found
 
 
-def leaf_wholes(manifests: Sequence[Manifest], periods: Collection[Months]) -> dict[RecordRef, frozenset[Whole]]:
-    """Return for each copy the class and authors of the others, and their months within these hidden periods."""
-    copies = {one.ref(entry.index): (one, entry) for some in loss_copies(manifests) for one, entry in some}
+def leaf_wholes(groups: Sequence[Copies], periods: Collection[Months]) -> dict[RecordRef, set[Whole]]:
+    """Return each copy's class and authors, and its month if that is in one of these hidden periods."""
+    copies = {one.ref(entry.index): (one, entry) for some in groups for one, entry in some}
     batches = {one.batch_id: one for one, _ in copies.values()}
     leaves = {one.ref(leaf.index): leaf for one in batches.values() for leaf in one.leaves()}
     stated = dict[RecordRef, set[Whole]]()
@@ -75,4 +90,4 @@ def leaf_wholes(manifests: Sequence[Manifest], periods: Collection[Months]) -> d
             Whole(authors=frozenset(leaf.authors), is_in_doubt=UNKNOWN in entry.authors),
             *([Whole(month=leaf.month)] if any(first <= leaf.month <= last for first, last in periods) else ()),
         }
-    return shared_wholes(manifests, stated) if stated else {}
+    return stated

@@ -159,7 +159,7 @@ def report_heirs(heirs: "HeirRelabeller") -> None:
     if heirs.unreadable:
         say(
             f"warning: {counted(len(heirs.unreadable), 'earlier record is', 'earlier records are')} lost or damaged, "
-            "so labels may be missing. Run 'vault repair', and then 'record relabel --renew'"
+            "so labels may be missing. Run 'vault repair'; the vault service then relabels the chart"
         )
 
 

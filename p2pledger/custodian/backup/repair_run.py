@@ -44,7 +44,7 @@ def run_repair(connection: Connector, indexing: Progress, *, restore: bool) -> V
 
     def listed() -> list[bytes]:
         """Return the batches on the chain. Those that no replica has must be reported as lost."""
-        return (committed_batches(home) or []) if restore else []
+        return committed_batches(home) or []
 
     async def work(ledger: LedgerClient) -> VaultRepairReport:
         await register_replica_holders(connection, ledger)
@@ -53,7 +53,7 @@ def run_repair(connection: Connector, indexing: Progress, *, restore: bool) -> V
                 await require_fresh_state(ledger, home)
             except Unavailable as error:
                 connection.session.say(f"warning: the repair cannot detect the loss of the newest batches: {error}")
-        known = [*await replicas.known(), *listed()] if restore else ()
+        known = [*await replicas.known(), *listed()] if restore else listed()
         return await repair_vault(vault, organisation.custodian, replicas, partial(proven_erased, ledger), known)
 
     if replicas.holders:

@@ -28,8 +28,9 @@ from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.resources import local_id
 from p2pledger.health.fhir.ties import Tie
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
+from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.errors import Rejected
-from p2pledger.records.loss_copies import leaf_wholes, shared_wholes
+from p2pledger.records.loss_copies import Copies, leaf_wholes, loss_copies, shared_wholes
 from p2pledger.records.manifest import Manifest, ManifestEntry, copies_name, copies_of, encounter_name
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
@@ -73,8 +74,7 @@ class ChartWholes:
     def of_copies(self, pid: bytes, consents: Sequence[Consent]) -> Wholes:
         """Return the class, authors and month that a record has through a copy of it (`loss_copies`). It blocks."""
         periods = {one.months for one in denied_scopes(consents) if one.months}
-        chart = partial(self._vault.chart, pid)
-        return self._cached(("copies", pid), [pid], periods, lambda: (leaf_wholes([*chart()], periods), ()))
+        return self._cached(("copies", pid), [pid], periods, partial(self._by_copies, pid, periods))
 
     def of(self, pid: bytes, excluded: Whole, *, lacks_links: bool = False) -> Wholes:
         """Return what each record belongs to, out of what is excluded. Blocks, and raises as `Vault.chart` does."""
@@ -194,12 +194,20 @@ class ChartWholes:
         manifests = [*self._vault.chart(pid)]
         stored = self._chart(manifests, may_be_denied)
         found = {one.ref: wholes for one in stored if (wholes := wholes_of(one))}
-        return joined(found, shared_wholes(manifests, found)), stored
+        return joined(found, shared_wholes(self._copies(manifests), manifests, found)), stored
+
+    def _by_copies(self, pid: bytes, periods: Collection[Months]) -> tuple[Wholes, Sequence[LinkedRecord]]:
+        copies = self._copies(manifests := [*self._vault.chart(pid)])
+        return shared_wholes(copies, manifests, leaf_wholes(copies, periods)), ()
+
+    def _copies(self, manifests: Sequence[Manifest]) -> list[Copies]:
+        return loss_copies(manifests, self._vault if self._can_decrypt else None)
 
     def _chart(
         self, manifests: Sequence[Manifest], is_wanted: Callable[[ManifestEntry], bool] = bool
     ) -> list[LinkedRecord]:
-        return with_carried_links([one for x in manifests for one in self._stored(x, is_wanted)], manifests)
+        stored = [one for manifest in manifests for one in self._stored(manifest, is_wanted)]
+        return with_carried_links(stored, manifests, self._copies(manifests))
 
     def _stored(self, manifest: Manifest, is_wanted: Callable[[ManifestEntry], bool]) -> Iterator[LinkedRecord]:
         addresses, sources = manifest.links, manifest.sources

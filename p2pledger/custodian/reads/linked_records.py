@@ -10,7 +10,7 @@ from p2pledger.health.fhir.inheritance import Link
 from p2pledger.health.fhir.origins import UNKNOWN
 from p2pledger.health.fhir.ties import Tie
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.records.loss_copies import loss_copies
+from p2pledger.records.loss_copies import Copies
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.version_history import Lineage
 
@@ -29,14 +29,16 @@ class LinkedRecord:
     """The same record in the chart of a former duplicate."""
 
 
-def with_carried_links(stored: Sequence[LinkedRecord], manifests: Sequence[Manifest]) -> list[LinkedRecord]:
+def with_carried_links(
+    stored: Sequence[LinkedRecord], manifests: Sequence[Manifest], copies: Iterable[Copies]
+) -> list[LinkedRecord]:
     """Return a chart's records, with the links that a loss has kept an ingest from carrying over."""
     lineage = Lineage(manifests)
     before = {later: one for one in stored if (later := lineage.later(one.ref))}
     latest = [one for one in stored if lineage.later(one.ref) is None]
     tagged = {one.ref for one in latest if one.ties.keeps_earlier_links}
     stored = [_with_earlier(one, before, lineage) if one.ref in tagged else one for one in stored]
-    twice = _stored_twice(latest) | {one.ref(entry.index) for (one, entry), *_ in loss_copies(manifests)}
+    twice = _stored_twice(latest) | {one.ref(entry.index) for (one, entry), *_ in copies}
     return [
         with_link(one, Tie.VERSION, Link(one.ties.kind, one.ties.id)) if one.ref in twice else one for one in stored
     ]

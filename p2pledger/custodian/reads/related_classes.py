@@ -61,11 +61,13 @@ class RelatedClasses:
 
     def denied_results(self, denied: Collection[bytes], labels: tuple[str, ...]) -> dict[str, set[Whole]]:
         """Return by name the classes of results that are denied, for a record with these labels."""
-        found = {
-            name: class_among(denied, self.handle("class", name) or _UNNAMED, self._compartments(name, labels))
-            for name in RESULT_CLASSES
-        }
-        return {name: wholes for name, wholes in found.items() if wholes}
+        found = dict[str, set[Whole]]()
+        for name in RESULT_CLASSES:
+            handle, compartments = self.handle("class", name), self._compartments(name, labels)
+            possible = (handle,) if handle else (_UNNAMED, *self.unidentified)
+            if wholes := {whole for one in possible for whole in class_among(denied, one, compartments)}:
+                found[name] = wholes
+        return found
 
     def _compartments(self, name: str, labels: tuple[str, ...]) -> list[bytes]:
         spellings = {labels, tuple(sorted(label.upper() for label in labels))}

@@ -307,7 +307,8 @@ def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
     assert ["vault lacks 1 record batch" in one.reason for one in health.findings] == [True]
     assert "identifier table lacks" in health.remarks[0].reason  # It has no gateway, so this does no harm yet.
     assert "vault repair --restore" in run("member", "losses", "--home", new, expect=1).stdout
-    assert "1 object is lost everywhere" in said(run("vault", "repair", "--restore", "--home", new, expect=75))
+    for flags in ((), ("--restore",)):
+        assert "1 object is lost everywhere" in said(run("vault", "repair", *flags, "--home", new, expect=75))
     assert "lacks 1 of the 1" in back_up(restored, tmp_path / "again", expect=1)
     run("member", "losses", "--accept", "--home", new)
     assert back_up(restored, tmp_path / "again")["complete"]

@@ -283,9 +283,9 @@ class Replica:
 
         await self._updater.brief(SimpleNamespace(address=SimpleNamespace(name="Tal"), ask=ask))
 
-    async def listed(self):
+    async def listed(self, pid=TWIN):
         caller = Caller(PHYSICIAN.signing.public, None, PARTNER.public)
-        reply = await self._replica.answer(caller, ListAllowed(PHYSICIAN.organisation, TWIN, "TREAT"))
+        reply = await self._replica.answer(caller, ListAllowed(PHYSICIAN.organisation, pid, "TREAT"))
         refs = {one.ref for part in reply.parts for one in part.records}
         return {name for name, (manifest, entry) in records(self._place).items() if manifest.ref(entry.index) in refs}
 
@@ -294,6 +294,17 @@ async def test_a_failover_replica_withholds_what_a_former_duplicate_hides(tmp_pa
     async with separated(tmp_path) as place:
         await (replica := Replica(place, tmp_path)).brief()
         assert await replica.listed() == {"nuts"}
+
+
+async def test_a_failover_replica_withholds_a_result_whose_hidden_class_is_the_first_of_no_record(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        kinds = [{"coding": [{"system": "urn:kind", "code": one}]} for one in ("vital-signs", "laboratory")]
+        await take(
+            place, "ann", under("ann", "Observation/result", category=kinds), under("ann", "AllergyIntolerance/nuts")
+        )
+        restrict_part(place, ChartPart(classes=(CUSTODIAN.handle(ANN, "class", "laboratory"),)))
+        await (replica := Replica(place, tmp_path)).brief()
+        assert await replica.listed(ANN) == {"nuts"}
 
 
 async def test_a_failover_replica_applies_inherited_restrictions_until_the_review_ends(tmp_path):

@@ -121,6 +121,16 @@ async def test_a_damaged_record_is_not_awaited_once_it_is_replaced_or_erased(tmp
         assert await results(place) == {"pulse"} and not gaps(place)
 
 
+@pytest.mark.parametrize(("code", "is_copy"), [("sodium", True), ("viral load", False)])
+async def test_results_without_ids_are_copies_only_if_they_have_the_same_code(tmp_path, code, is_copy):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        result = {name: value for name, value in PULSE.items() if name != "id"} | {"identifier": [number("order")]}
+        await by_ingest(place, result | {"code": {"text": "sodium"}})
+        with without(place, records(place)[None][0].batch_id):
+            await by_ingest(place, result | {"code": {"text": code}} | HIV)
+        assert len(await results(place)) == (0 if is_copy else 1)
+
+
 def kinds(*codes):
     return {"category": [{"coding": [{"system": "urn:kind", "code": one}]} for one in codes]}
 
