@@ -34,24 +34,34 @@ def loss_copies(manifests: Sequence[Manifest], vault: Vault | None) -> list[Copi
         if entry.resource_id:
             by_name[entry.resource_type, entry.resource_id].append((manifest, entry))
 
-    def are_copies(some: Copies) -> bool:
-        firsts = {lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some}
-        servers = {sources[manifest.batch_id].get(entry.index, "") for manifest, entry in some}
-        if firsts.isdisjoint(marked) or are_several(servers):
-            return False
+    def first_batches(some: Copies) -> set[bytes]:
+        return {lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some}
+
+    def is_due_to_loss(some: Copies) -> bool:
+        return len(some) > 1 and not first_batches(some).isdisjoint(marked)
+
+    def copies_among(some: Copies) -> list[Copies]:
+        if are_several({sources[manifest.batch_id].get(entry.index, "") for manifest, entry in some}):
+            return []
+        if some[0][1].fhir_id:
+            return [some]
         # Without an id, the name is an identifier, which all results of one order may share.
-        return bool(some[0][1].fhir_id) or (len(firsts) == len(some) and (vault is None or _are_alike(some, vault)))
+        if len(first_batches(some)) < len(some):
+            return []
+        return [some] if vault is None else [*filter(is_due_to_loss, _by_code(some, vault))]
 
-    return [some for some in by_name.values() if len(some) > 1 and are_copies(some)]
+    return [copies for some in by_name.values() if is_due_to_loss(some) for copies in copies_among(some)]
 
 
-def _are_alike(some: Copies, vault: Vault) -> bool:
-    """Return whether the records that can be read have the same code."""
-    codes = []
-    for manifest, entry in (one for one in some if one[1].media_type == FHIR_JSON):
-        with suppress(Rejected):
-            codes.append(parsed(vault.open_entry(manifest, entry)).resource.get("code"))
-    return all(one == codes[0] for one in codes)
+def _by_code(some: Copies, vault: Vault) -> list[Copies]:
+    """Group records by their code. One that cannot be read may have any code, so it is in every group."""
+    codes = {}
+    for place, (manifest, entry) in enumerate(some):
+        if entry.media_type == FHIR_JSON:
+            with suppress(Rejected):
+                codes[place] = parsed(vault.open_entry(manifest, entry)).resource.get("code")
+    distinct = [code for place, code in codes.items() if all(x != code for at, x in codes.items() if at < place)]
+    return [[one for place, one in enumerate(some) if codes.get(place, code) == code] for code in distinct] or [some]
 
 
 def shared_labels(groups: Iterable[Copies]) -> dict[RecordRef, set[Label]]:
@@ -59,7 +69,8 @@ def shared_labels(groups: Iterable[Copies]) -> dict[RecordRef, set[Label]]:
     found = dict[RecordRef, set[Label]]()
     for some in groups:
         labels = {label for _, entry in some for label in plain(entry.labels)} - {"N"}
-        found |= {manifest.ref(entry.index): labels.difference(plain(entry.labels)) for manifest, entry in some}
+        for manifest, entry in some:
+            found.setdefault(manifest.ref(entry.index), set()).update(labels.difference(plain(entry.labels)))
     return found
 
 
@@ -73,7 +84,7 @@ def shared_wholes(
         for refs in ([manifest.ref(entry.index) for manifest, entry in some] for some in groups):
             for ref in refs:
                 if shared := frozenset(one for other in refs if other != ref for one in wholes.get(other, ())):
-                    found |= dict.fromkeys((ref, *lineage.others([ref])), shared)
+                    found |= dict.fromkeys((ref, *lineage.others([ref])), shared.union(found.get(ref, ())))
     return found
 
 

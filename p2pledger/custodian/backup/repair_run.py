@@ -11,7 +11,7 @@ from p2pledger.custodian.daemon import committed_batches, own_vault, replicas_of
 from p2pledger.custodian.erasure.store_places import StorePlace
 from p2pledger.custodian.ingest.chain_steps import register_replica_holders
 from p2pledger.custodian.service.database import custodian_of, open_tables
-from p2pledger.primitives.errors import Unavailable
+from p2pledger.primitives.errors import Unavailable, UnusableStore
 from p2pledger.records.objects.replicas import Finding
 from p2pledger.records.vault import Progress, Vault
 from p2pledger.sdk.connector import Connector
@@ -44,7 +44,14 @@ def run_repair(connection: Connector, indexing: Progress, *, restore: bool) -> V
 
     def listed() -> list[bytes]:
         """Return the batches on the chain. Those that no replica has must be reported as lost."""
-        return committed_batches(home) or []
+        try:
+            return committed_batches(home) or []
+        except UnusableStore as error:
+            if restore:
+                raise
+            # The disk fault that has damaged the vault may have hit the state store too.
+            connection.session.say(f"warning: the repair cannot detect missing batches: {error}")
+            return []
 
     async def work(ledger: LedgerClient) -> VaultRepairReport:
         await register_replica_holders(connection, ledger)

@@ -289,6 +289,12 @@ def test_two_tasks_of_one_process_can_read_the_state(home):
         assert other.result() == height
 
 
+def test_a_damaged_state_store_does_not_stop_a_plain_repair(home):
+    with patch("p2pledger.node.home.damage.page_damage", return_value={"tree": "page 7 is empty"}):
+        assert "cannot detect missing batches" in run("vault", "repair", "--home", home.layout.root).stderr
+        run("vault", "repair", "--restore", "--home", home.layout.root, expect=78)
+
+
 def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
     backups, new = tmp_path / "backups", tmp_path / "new"
     name = back_up(home, backups)["backup"]
@@ -311,6 +317,7 @@ def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
         assert "1 object is lost everywhere" in said(run("vault", "repair", *flags, "--home", new, expect=75))
     assert "lacks 1 of the 1" in back_up(restored, tmp_path / "again", expect=1)
     run("member", "losses", "--accept", "--home", new)
+    run("vault", "repair", "--home", new)
     assert back_up(restored, tmp_path / "again")["complete"]
     assert not trio.run(check_restore, restored, None, 0).findings
 

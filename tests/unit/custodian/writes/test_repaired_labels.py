@@ -131,6 +131,18 @@ async def test_results_without_ids_are_copies_only_if_they_have_the_same_code(tm
         assert len(await results(place)) == (0 if is_copy else 1)
 
 
+async def test_another_result_of_the_same_order_does_not_untie_two_copies(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        result = {name: value for name, value in PULSE.items() if name != "id"} | {"identifier": [number("order")]}
+        await by_ingest(place, result | {"code": {"text": "sodium"}, "performer": [to("Practitioner/7")]})
+        restrict_part(place, _AUTHOR)
+        with without(place, records(place)[None][0].batch_id):
+            await by_ingest(place, result | {"code": {"text": "sodium"}})
+        await by_ingest(place, result | {"code": {"text": "potassium"}})
+        answer = await place.ask("GET", "Observation?patient=ann")
+        assert "potassium" in answer.text and "sodium" not in answer.text
+
+
 def kinds(*codes):
     return {"category": [{"coding": [{"system": "urn:kind", "code": one}]} for one in codes]}
 
