@@ -34,21 +34,17 @@ def loss_copies(manifests: Sequence[Manifest], vault: Vault | None) -> list[Copi
         if entry.resource_id:
             by_name[entry.resource_type, entry.resource_id].append((manifest, entry))
 
-    def first_batches(some: Copies) -> set[bytes]:
-        return {lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some}
-
     def is_due_to_loss(some: Copies) -> bool:
-        return len(some) > 1 and not first_batches(some).isdisjoint(marked)
+        firsts = {lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some}
+        return len(firsts) > 1 and not firsts.isdisjoint(marked)
 
     def copies_among(some: Copies) -> list[Copies]:
         if are_several({sources[manifest.batch_id].get(entry.index, "") for manifest, entry in some}):
             return []
-        if some[0][1].fhir_id:
+        if some[0][1].fhir_id or vault is None:
             return [some]
         # Without an id, the name is an identifier, which all results of one order may share.
-        if len(first_batches(some)) < len(some):
-            return []
-        return [some] if vault is None else [*filter(is_due_to_loss, _by_code(some, vault))]
+        return [*filter(is_due_to_loss, _by_code(some, vault))]
 
     return [copies for some in by_name.values() if is_due_to_loss(some) for copies in copies_among(some)]
 

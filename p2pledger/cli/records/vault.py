@@ -237,7 +237,8 @@ def repair(connection: Connection, restore: bool) -> None:
     if mended.lost:
         raise Unavailable(
             f"{counted(len(mended.lost), 'object is', 'objects are')} lost everywhere; "
-            "restore from a backup with 'vault backup restore' or 'vault put'"
+            "restore from a backup with 'vault backup restore' or 'vault put'. "
+            "If a whole batch is gone for good, give it up with 'member losses --accept'"
         )
     if mended.failures:
         raise Unavailable(

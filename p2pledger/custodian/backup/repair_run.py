@@ -1,12 +1,13 @@
 """Audit or repair a home's vault and its replicas, on an operator's request. `repair.py` restores the objects."""
 
-from functools import partial
+from functools import cache, partial
 
 import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.audit_result import note_audit
 from p2pledger.custodian.backup.repair import VaultRepairReport, nothing_erased, proven_erased, repair_vault
+from p2pledger.custodian.backup.restore_losses import compare_vault
 from p2pledger.custodian.daemon import committed_batches, own_vault, replicas_of, require_fresh_state
 from p2pledger.custodian.erasure.store_places import StorePlace
 from p2pledger.custodian.ingest.chain_steps import register_replica_holders
@@ -42,6 +43,7 @@ def run_repair(connection: Connector, indexing: Progress, *, restore: bool) -> V
     vault = own_vault(home, organisation.custodian, indexing)
     replicas = replicas_of(home, vault)
 
+    @cache
     def listed() -> list[bytes]:
         """Return the batches on the chain. Those that no replica has must be reported as lost."""
         try:
@@ -64,5 +66,9 @@ def run_repair(connection: Connector, indexing: Progress, *, restore: bool) -> V
         return await repair_vault(vault, organisation.custodian, replicas, partial(proven_erased, ledger), known)
 
     if replicas.holders:
-        return connection.ask(organisation.account, work)
-    return trio.run(repair_vault, vault, organisation.custodian, replicas, nothing_erased, listed())
+        done = connection.ask(organisation.account, work)
+    else:
+        done = trio.run(repair_vault, vault, organisation.custodian, replicas, nothing_erased, listed())
+    if not {*done.mended.lost}.isdisjoint(listed()):
+        compare_vault(home, open_tables(home, organisation.custodian))
+    return done

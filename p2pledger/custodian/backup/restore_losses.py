@@ -151,9 +151,15 @@ def compare_vault_if_restored(home: Home, tables: Tables) -> None:
 
     Conditional writes wait for this, and a vault service can do it only on a machine that has the node's state.
     """
-    if home.state.is_dir() and tables.count(RESTORES) and not is_uncompared(tables):
+    if tables.count(RESTORES):
+        compare_vault(home, tables, only_if_restored=True)
+
+
+def compare_vault(home: Home, tables: Tables, *, only_if_restored: bool = False) -> None:
+    """Note the batches that the vault lacks, so that readers are warned and the operator can give them up."""
+    if home.state.is_dir() and not is_uncompared(tables):
         lost = LostRecords(tables, Vault(own_store(home), custodian_of(home).box))
-        if lost.is_restore_uncompared():
+        if not only_if_restored or lost.is_restore_uncompared():
             require_readable_state(home)
             lost.compare(home.card.organisation, partial(home_state, home))
             share_accepted(tables, accepted_as_lost(home))

@@ -295,6 +295,14 @@ def test_a_damaged_state_store_does_not_stop_a_plain_repair(home):
         run("vault", "repair", "--restore", "--home", home.layout.root, expect=78)
 
 
+def test_a_loss_that_only_the_repair_has_found_can_be_given_up(home):
+    at = "--home", home.layout.root
+    own_store(home).delete(*committed_batches(home))
+    assert "member losses --accept" in said(run("vault", "repair", *at, expect=75))
+    run("member", "losses", "--accept", *at)
+    run("vault", "repair", *at)
+
+
 def test_a_restored_member_says_what_it_has_lost(home, tmp_path):
     backups, new = tmp_path / "backups", tmp_path / "new"
     name = back_up(home, backups)["backup"]

@@ -138,7 +138,8 @@ async def test_another_result_of_the_same_order_does_not_untie_two_copies(tmp_pa
         restrict_part(place, _AUTHOR)
         with without(place, records(place)[None][0].batch_id):
             await by_ingest(place, result | {"code": {"text": "sodium"}})
-        await by_ingest(place, result | {"code": {"text": "potassium"}})
+        others = [{"resource": result | {"code": {"text": one}}} for one in ("potassium", "chloride")]
+        await by_ingest(place, {"resourceType": "Bundle", "type": "collection", "entry": others})
         answer = await place.ask("GET", "Observation?patient=ann")
         assert "potassium" in answer.text and "sodium" not in answer.text
 
