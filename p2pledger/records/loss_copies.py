@@ -3,7 +3,8 @@
 Without the loss they would be versions of one record, so they share their labels, and whatever hides one hides all.
 """
 
-from collections import defaultdict
+import json
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
@@ -35,7 +36,7 @@ def loss_copies(manifests: Sequence[Manifest], vault: Vault | None) -> list[Copi
             by_name[entry.resource_type, entry.resource_id].append((manifest, entry))
 
     def is_due_to_loss(some: Copies) -> bool:
-        firsts = {lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some}
+        firsts = {*_first_batches(some, lineage)}
         return len(firsts) > 1 and not firsts.isdisjoint(marked)
 
     def copies_among(some: Copies) -> list[Copies]:
@@ -44,20 +45,38 @@ def loss_copies(manifests: Sequence[Manifest], vault: Vault | None) -> list[Copi
         if some[0][1].fhir_id or vault is None:
             return [some]
         # Without an id, the name is an identifier, which all results of one order may share.
-        return [*filter(is_due_to_loss, _by_code(some, vault))]
+        return [*filter(is_due_to_loss, _by_code(some, vault, lineage))]
 
     return [copies for some in by_name.values() if is_due_to_loss(some) for copies in copies_among(some)]
 
 
-def _by_code(some: Copies, vault: Vault) -> list[Copies]:
-    """Group records by their code. One that cannot be read may have any code, so it is in every group."""
-    codes = {}
-    for place, (manifest, entry) in enumerate(some):
-        if entry.media_type == FHIR_JSON:
-            with suppress(Rejected):
-                codes[place] = parsed(vault.open_entry(manifest, entry)).resource.get("code")
-    distinct = [code for place, code in codes.items() if all(x != code for at, x in codes.items() if at < place)]
-    return [[one for place, one in enumerate(some) if codes.get(place, code) == code] for code in distinct] or [some]
+def _first_batches(some: Copies, lineage: Lineage) -> list[bytes]:
+    return [lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some]
+
+
+def _by_code(some: Copies, vault: Vault, lineage: Lineage) -> list[Copies]:
+    """Group records by their code, without those that an ingest could not tell apart, such as a series of values.
+
+    One that cannot be read may have any code. It is in every group, unless others came with it.
+    """
+
+    def alone_in_batch(records: Copies) -> Copies:
+        counts = Counter(firsts := _first_batches(records, lineage))
+        return [one for one, first in zip(records, firsts, strict=True) if counts[first] == 1]
+
+    groups = defaultdict[str | None, list[tuple[Manifest, ManifestEntry]]](list)
+    for manifest, entry in some:
+        groups[_code_of(manifest, entry, vault)].append((manifest, entry))
+    unread = groups.pop(None, [])
+    unread = [one for one in alone_in_batch(some) if one in unread]
+    return [[*alone_in_batch(group), *unread] for group in groups.values()] or [unread]
+
+
+def _code_of(manifest: Manifest, entry: ManifestEntry, vault: Vault) -> str | None:
+    if entry.media_type == FHIR_JSON:
+        with suppress(Rejected):
+            return json.dumps(parsed(vault.open_entry(manifest, entry)).resource.get("code"), sort_keys=True)
+    return None
 
 
 def shared_labels(groups: Iterable[Copies]) -> dict[RecordRef, set[Label]]:

@@ -238,7 +238,7 @@ def repair(connection: Connection, restore: bool) -> None:
         raise Unavailable(
             f"{counted(len(mended.lost), 'object is', 'objects are')} lost everywhere; "
             "restore from a backup with 'vault backup restore' or 'vault put'. "
-            "If a whole batch is gone for good, give it up with 'member losses --accept'"
+            "If a batch's manifest is missing for good, give the batch up with 'member losses --accept'"
         )
     if mended.failures:
         raise Unavailable(

@@ -131,6 +131,16 @@ async def test_results_without_ids_are_copies_only_if_they_have_the_same_code(tm
         assert len(await results(place)) == (0 if is_copy else 1)
 
 
+async def test_a_series_of_values_of_one_order_are_no_copies(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        result = {name: value for name, value in PULSE.items() if name != "id"} | {"identifier": [number("order")]}
+        await by_ingest(place, under("ann", "Flag/flag"))
+        await take(place, "ann", result | {"valueInteger": 1} | HIV, result | {"valueInteger": 2})
+        with without(place, records(place)["flag"][0].batch_id):
+            await by_ingest(place, result | {"valueInteger": 3})
+        assert len(await results(place)) == 2
+
+
 async def test_another_result_of_the_same_order_does_not_untie_two_copies(tmp_path):
     async with vault_place(tmp_path, 4, sample=False) as place:
         result = {name: value for name, value in PULSE.items() if name != "id"} | {"identifier": [number("order")]}
