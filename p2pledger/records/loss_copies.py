@@ -6,7 +6,6 @@ Without the loss they would be versions of one record, so they share their label
 import json
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
 
 from p2pledger.health.fhir.editing import parsed
 from p2pledger.health.fhir.identity import are_several
@@ -24,8 +23,11 @@ Copies = Sequence[tuple[Manifest, ManifestEntry]]
 """The latest version of each copy of one record."""
 
 
-def loss_copies(manifests: Sequence[Manifest], vault: Vault | None) -> list[Copies]:
-    """Return the copies of each such record in a chart. Pass the `vault` if it can decrypt them. This call blocks."""
+def loss_copies(manifests: Sequence[Manifest], vault: Vault | None, *, ties_unreadable: bool = True) -> list[Copies]:
+    """Return the copies of each such record in a chart. Pass the `vault` if it can decrypt them. This call blocks.
+
+    With `ties_unreadable`, a damaged record without an id counts as a copy of all that have its identifier.
+    """
     marked = {one.batch_id for one in manifests if one.is_during_loss}
     if not marked:
         return []
@@ -45,7 +47,7 @@ def loss_copies(manifests: Sequence[Manifest], vault: Vault | None) -> list[Copi
         if some[0][1].fhir_id or vault is None:
             return [some]
         # Without an id, the name is an identifier, which all results of one order may share.
-        return [*filter(is_due_to_loss, _by_code(some, vault, lineage))]
+        return [*filter(is_due_to_loss, _alike(some, vault, lineage, ties_unreadable=ties_unreadable))]
 
     return [copies for some in by_name.values() if is_due_to_loss(some) for copies in copies_among(some)]
 
@@ -54,29 +56,25 @@ def _first_batches(some: Copies, lineage: Lineage) -> list[bytes]:
     return [lineage.first(manifest.ref(entry.index)).batch_id for manifest, entry in some]
 
 
-def _by_code(some: Copies, vault: Vault, lineage: Lineage) -> list[Copies]:
-    """Group records by their code, without those that an ingest could not tell apart, such as a series of values.
-
-    One that cannot be read may have any code. It is in every group, unless others came with it.
-    """
-
-    def alone_in_batch(records: Copies) -> Copies:
-        counts = Counter(firsts := _first_batches(records, lineage))
-        return [one for one, first in zip(records, firsts, strict=True) if counts[first] == 1]
-
-    groups = defaultdict[str | None, list[tuple[Manifest, ManifestEntry]]](list)
+def _alike(some: Copies, vault: Vault, lineage: Lineage, *, ties_unreadable: bool) -> list[Copies]:
+    """Group records as an ingest matches them: by their code, but the values of a series only by their content."""
+    by_code, by_content = (defaultdict[str, list[tuple[Manifest, ManifestEntry]]](list) for _ in range(2))
+    unreadable = []
     for manifest, entry in some:
-        groups[_code_of(manifest, entry, vault)].append((manifest, entry))
-    unread = groups.pop(None, [])
-    unread = [one for one in alone_in_batch(some) if one in unread]
-    return [[*alone_in_batch(group), *unread] for group in groups.values()] or [unread]
-
-
-def _code_of(manifest: Manifest, entry: ManifestEntry, vault: Vault) -> str | None:
-    if entry.media_type == FHIR_JSON:
-        with suppress(Rejected):
-            return json.dumps(parsed(vault.open_entry(manifest, entry)).resource.get("code"), sort_keys=True)
-    return None
+        try:
+            resource = parsed(vault.open_entry(manifest, entry)).resource if entry.media_type == FHIR_JSON else {}
+        except Rejected:
+            unreadable += [(manifest, entry)] if ties_unreadable else []
+            continue
+        by_code[json.dumps(resource.get("code"), sort_keys=True)].append((manifest, entry))
+        by_content[json.dumps(resource, sort_keys=True)].append((manifest, entry))
+    groups, in_series = list[Copies](), set[bytes]()
+    for group in by_code.values():
+        counts = Counter(firsts := _first_batches(group, lineage))
+        groups.append([one for one, first in zip(group, firsts, strict=True) if counts[first] == 1])
+        in_series.update(entry.object for (_, entry), first in zip(group, firsts, strict=True) if counts[first] > 1)
+    groups += (group for group in by_content.values() if any(entry.object in in_series for _, entry in group))
+    return [[*group, *unreadable] for group in groups or [()]]
 
 
 def shared_labels(groups: Iterable[Copies]) -> dict[RecordRef, set[Label]]:

@@ -131,7 +131,7 @@ async def test_results_without_ids_are_copies_only_if_they_have_the_same_code(tm
         assert len(await results(place)) == (0 if is_copy else 1)
 
 
-async def test_a_series_of_values_of_one_order_are_no_copies(tmp_path):
+async def test_values_in_a_series_are_not_copies(tmp_path):
     async with vault_place(tmp_path, 4, sample=False) as place:
         result = {name: value for name, value in PULSE.items() if name != "id"} | {"identifier": [number("order")]}
         await by_ingest(place, under("ann", "Flag/flag"))
@@ -139,6 +139,31 @@ async def test_a_series_of_values_of_one_order_are_no_copies(tmp_path):
         with without(place, records(place)["flag"][0].batch_id):
             await by_ingest(place, result | {"valueInteger": 3})
         assert len(await results(place)) == 2
+
+
+async def test_a_series_that_is_ingested_again_keeps_its_inherited_label(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        result = {name: value for name, value in LOAD.items() if name != "id"} | {"identifier": [number("order")]}
+        series = [result | {"valueInteger": one} for one in (1, 2)]
+        await take(place, "ann", PULSE, CLINIC)
+        await take(place, "ann", *series)
+        await by_ingest(place, under("ann", "Encounter/clinic", identifier=[number("V")]))
+        with without(place, records(place)[None][0].batch_id):
+            await take(place, "ann", *series, under("ann", "Flag/flag"))
+        assert await results(place) == {"pulse"}
+
+
+async def test_a_damaged_result_of_a_panel_still_hides_its_copy(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        result = {name: value for name, value in PULSE.items() if name != "id"} | {"identifier": [number("order")]}
+        sodium, potassium = (result | {"code": {"text": one}} for one in ("sodium", "potassium"))
+        await take(place, "ann", PULSE, sodium | {"performer": [to("Practitioner/7")]}, potassium)
+        manifest = records(place)["pulse"][0]
+        with without(place, manifest.batch_id):
+            await by_ingest(place, sodium)
+        restrict_part(place, _AUTHOR)
+        with without(place, manifest.entry(1).object):
+            assert "sodium" not in (await place.ask("GET", "Observation?patient=ann")).text
 
 
 async def test_another_result_of_the_same_order_does_not_untie_two_copies(tmp_path):
