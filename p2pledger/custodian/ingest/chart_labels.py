@@ -190,7 +190,7 @@ class ChartLabeller:
         latest = [one for ref, one in found.items() if ref not in revised and ref not in copied]
         former = [one for ref, one in found.items() if ref in revised and _is_sensitive(one[1])]
         by_diagnosis = [_lacking_in(copies.get(one.ref(entry.index), ()), entry) for one, entry in latest]
-        # A label is for good, so a damaged record passes none to a possible copy before its repair.
+        # Labels are permanent, so a damaged record passes none to a possible copy until it is repaired.
         charts = ([*self.vault.chart(member)] for member in marked)
         groups = [some for chart in charts for some in loss_copies(chart, self.vault, ties_unreadable=False)]
         numbers = {one.ref(entry.index): number for number, some in enumerate(groups) for one, entry in some}
