@@ -41,15 +41,21 @@ def loss_copies(manifests: Sequence[Manifest], vault: Vault | None, *, ties_unre
         firsts = {*_first_batches(some, lineage)}
         return len(firsts) > 1 and not firsts.isdisjoint(marked)
 
+    def by_server(some: Copies) -> list[Copies]:
+        """Two servers can have counted to the same id."""
+        groups = defaultdict[str, list[tuple[Manifest, ManifestEntry]]](list)
+        for manifest, entry in some:
+            groups[sources[manifest.batch_id].get(entry.index, "")].append((manifest, entry))
+        return [*groups.values()] if are_several({*groups}) else [some]
+
     def copies_among(some: Copies) -> list[Copies]:
-        if are_several({sources[manifest.batch_id].get(entry.index, "") for manifest, entry in some}):
-            return []
         if some[0][1].fhir_id or vault is None:
             return [some]
         # Without an id, the name is an identifier, which all results of one order may share.
         return [*filter(is_due_to_loss, _alike(some, vault, lineage, ties_unreadable=ties_unreadable))]
 
-    return [copies for some in by_name.values() if is_due_to_loss(some) for copies in copies_among(some)]
+    namesakes = (group for some in by_name.values() if len(some) > 1 for group in by_server(some))
+    return [copies for some in namesakes if is_due_to_loss(some) for copies in copies_among(some)]
 
 
 def _first_batches(some: Copies, lineage: Lineage) -> list[bytes]:

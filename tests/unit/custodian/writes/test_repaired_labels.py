@@ -131,6 +131,18 @@ async def test_results_without_ids_are_copies_only_if_they_have_the_same_code(tm
         assert len(await results(place)) == (0 if is_copy else 1)
 
 
+async def test_another_servers_record_with_the_same_id_is_no_copy_and_unties_none(tmp_path):
+    async with vault_place(tmp_path, 4, sample=False) as place:
+        ours, theirs = ({"source": f"https://{one}.example/fhir"} for one in ("lab", "practice"))
+        await by_ingest(place, LOAD | {"meta": HIV["meta"] | ours})
+        with without(place, records(place)["load"][0].batch_id):
+            await by_ingest(place, LOAD | {"meta": ours, "language": "de"})
+            await by_ingest(place, LOAD | {"meta": theirs, "language": "fr"})
+        await results(place)
+        answer = await place.ask("GET", "Observation?patient=ann")
+        assert [one["resource"]["language"] for one in answer.json()["entry"]] == ["fr"]
+
+
 async def test_values_in_a_series_are_not_copies(tmp_path):
     async with vault_place(tmp_path, 4, sample=False) as place:
         result = {name: value for name, value in PULSE.items() if name != "id"} | {"identifier": [number("order")]}
