@@ -42,7 +42,7 @@ def loss_copies(manifests: Sequence[Manifest], vault: Vault | None, *, ties_unre
         return len(firsts) > 1 and not firsts.isdisjoint(marked)
 
     def by_server(some: Copies) -> list[Copies]:
-        """Two servers can have counted to the same id."""
+        """Group the records by FHIR server if they come from several, because two can assign the same id."""
         groups = defaultdict[str, list[tuple[Manifest, ManifestEntry]]](list)
         for manifest, entry in some:
             groups[sources[manifest.batch_id].get(entry.index, "")].append((manifest, entry))
