@@ -58,12 +58,18 @@ def family_of(pid: int) -> list[int]:
 
 def family_cpu_s(pid: int) -> float:
     """Return the CPU time of a running process with its children, including those that have exited."""
+    while True:
+        reaped_s, running_s = _reaped_cpu_s(pid), 0.0
+        for one in family_of(pid):
+            with suppress(OSError):  # A child may exit at any time.
+                running_s += exact_cpu_s([one])
+        if _reaped_cpu_s(pid) == reaped_s:  # Otherwise a child was reaped meanwhile, and may be in neither sum.
+            return reaped_s + running_s
+
+
+def _reaped_cpu_s(pid: int) -> float:
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    total = (int(fields[13]) + int(fields[14])) / _TICKS
-    for one in family_of(pid):
-        with suppress(OSError):  # A child may exit at any time.
-            total += exact_cpu_s([one])
-    return total
+    return (int(fields[13]) + int(fields[14])) / _TICKS
 
 
 def threads_cpu_s(pid: int, names: tuple[str, ...]) -> float:

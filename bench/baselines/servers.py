@@ -15,7 +15,7 @@ from typing import Any
 import trio
 
 from bench.baselines.links import PeerLinks, peer_links
-from bench.procfs import usage
+from bench.procfs import family_cpu_s
 from bench.sessions import end
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.sim.wan import Wan
@@ -34,24 +34,16 @@ class Servers:
     links: PeerLinks = field(default_factory=PeerLinks)
 
     def cpu_s(self) -> float:
-        """Return the total CPU time of the servers and their child processes, or 0 if there are none."""
-        return sum(seen.cpu_s for pid in self._pids() if (seen := usage(pid)) is not None)
+        """Return the total CPU time of the running servers, or 0 if there are none.
+
+        Children count even after they have exited, because PostgreSQL ends a backend when its client disconnects.
+        """
+        return sum(family_cpu_s(process.pid) for process in self.processes if process.poll() is None)
 
     def send_signal(self, number: signal.Signals) -> None:
         """Send a signal to each server."""
         for process in self.processes:
             process.send_signal(number)
-
-    def _pids(self) -> list[int]:
-        own = [process.pid for process in self.processes]
-        for path in Path("/proc").glob("[0-9]*/stat"):
-            try:
-                parent = int(path.read_text().rpartition(")")[2].split()[1])
-            except (OSError, IndexError, ValueError):
-                continue
-            if parent in own:
-                own.append(int(path.parent.name))
-        return own
 
 
 @asynccontextmanager
