@@ -3,7 +3,9 @@
 import gc
 import hashlib
 import json
+import multiprocessing
 import os
+import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
@@ -243,7 +245,7 @@ def _run_chunks(kind: Kind, chunks: list[range], jobs: int) -> Iterator[tuple[ra
         for chunk in chunks:
             yield chunk, run_chunk(kind, chunk)
         return
-    with ProcessPoolExecutor(jobs) as pool:
+    with ProcessPoolExecutor(jobs, initializer=_end_with_parent) as pool:
         waiting = iter(chunks)
         running: dict[Future[Tally], range] = {}
         try:
@@ -257,6 +259,18 @@ def _run_chunks(kind: Kind, chunks: list[range], jobs: int) -> Iterator[tuple[ra
         finally:
             # without waiting, the executor would be destroyed before it has cancelled
             pool.shutdown(wait=True, cancel_futures=True)
+
+
+def _end_with_parent() -> None:
+    """Make this worker exit when the run is killed. It would otherwise wait for its next chunk forever."""
+    parent = multiprocessing.parent_process()
+    assert parent is not None
+
+    def watch() -> None:
+        parent.join()
+        os._exit(1)
+
+    threading.Thread(target=watch, daemon=True).start()
 
 
 def _append(journal: Path, kind: Kind, chunk: range, tally: Tally) -> None:

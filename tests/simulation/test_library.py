@@ -2,7 +2,9 @@
 
 import json
 import multiprocessing
+import os
 import re
+import signal
 import subprocess
 import sys
 from dataclasses import replace
@@ -172,6 +174,25 @@ def test_a_run_that_ends_early_leaves_no_worker_behind() -> None:
     ended = run_many(Kind(4, "calm", None, 1, workload="registers"), range(12_000), jobs=2, until=lambda total: True)
     assert ended.seeds < 12_000
     assert multiprocessing.active_children() == []
+
+
+KILLED_RUN = """
+import os, signal
+from p2pledger.sim import Kind, run_many
+kind = Kind(4, "calm", None, 1, workload="registers")
+run_many(kind, range(100), jobs=2, progress=lambda _: os.kill(os.getpid(), signal.SIGKILL))
+"""
+
+
+def test_a_killed_run_leaves_no_worker_behind() -> None:
+    """The workers inherit the pipe, so it ends only when all of them have exited."""
+    with subprocess.Popen([sys.executable, "-c", KILLED_RUN], stdout=subprocess.PIPE, start_new_session=True) as run:
+        try:
+            run.communicate(timeout=60)
+        except subprocess.TimeoutExpired:
+            os.killpg(run.pid, signal.SIGKILL)
+            raise
+    assert run.returncode == -signal.SIGKILL
 
 
 # The command
