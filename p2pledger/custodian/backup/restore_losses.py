@@ -110,7 +110,7 @@ UNCOUNTED = (
         "unless you have abandoned blocks",
     ),
     Loss(
-        "accesses that a gateway or an emergency summary had journalled, but not yet sent to the chain",
+        "accesses that a gateway or a vault service had journalled, but not yet sent to the chain",
         "keep a gateway's own folder if it has survived. Otherwise tell your privacy officer of any outage",
     ),
     Loss(
@@ -126,7 +126,7 @@ UNCOUNTED = (
         "a patient's browser stores its copy again at her next visit. The desk makes its requests again",
     ),
     Loss(
-        "emergency summaries, reported deaths, captured medicine events and vital signs that were not filed",
+        "emergency notes, reported deaths, captured medicine events and vital signs that were not filed",
         "have their sources send them again",
     ),
     Loss("complaints, requests for corrections, and their answers", "patients must send them again"),
