@@ -40,6 +40,10 @@ and gateways' outage journals (`gateway`).
 WHOLE_LAYERS = ("node", "gateway")
 _ENTRY = '{"kind": '
 """How each line of a journal begins."""
+_WORKING = threading.Lock()
+"""Held by a worker process while it runs a chunk."""
+_LAST_CHUNK_S = 30
+"""How long a worker may go on with its chunk after the run was killed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,7 +255,7 @@ def _run_chunks(kind: Kind, chunks: list[range], jobs: int) -> Iterator[tuple[ra
         try:
             while True:
                 for chunk in islice(waiting, 2 * jobs - len(running)):
-                    running[pool.submit(run_chunk, kind, chunk)] = chunk
+                    running[pool.submit(_work_on, kind, chunk)] = chunk
                 if not running:
                     return
                 for future in wait(running, return_when=FIRST_COMPLETED).done:
@@ -261,6 +265,11 @@ def _run_chunks(kind: Kind, chunks: list[range], jobs: int) -> Iterator[tuple[ra
             pool.shutdown(wait=True, cancel_futures=True)
 
 
+def _work_on(kind: Kind, chunk: range) -> Tally:
+    with _WORKING:
+        return run_chunk(kind, chunk)
+
+
 def _end_with_parent() -> None:
     """Make this worker exit when the run is killed. It would otherwise wait for its next chunk forever."""
     parent = multiprocessing.parent_process()
@@ -268,6 +277,7 @@ def _end_with_parent() -> None:
 
     def watch() -> None:
         parent.join()
+        _WORKING.acquire(timeout=_LAST_CHUNK_S)  # Whole nodes have folders in RAM, which their run must remove.
         os._exit(1)
 
     threading.Thread(target=watch, daemon=True).start()

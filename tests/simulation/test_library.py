@@ -177,8 +177,17 @@ def test_a_run_that_ends_early_leaves_no_worker_behind() -> None:
 
 
 KILLED_RUN = """
-import os, signal
-from p2pledger.sim import Kind, run_many
+import multiprocessing, os, signal
+from p2pledger.sim import Kind, run_many, runs
+
+def reporting(kind, chunk, run_chunk=runs.run_chunk):
+    os.write(1, b"(")
+    tally = run_chunk(kind, chunk)
+    os.write(1, b")")
+    return tally
+
+runs.run_chunk = reporting
+multiprocessing.set_start_method("fork")
 kind = Kind(4, "calm", None, 1, workload="registers")
 run_many(kind, range(100), jobs=2, progress=lambda _: os.kill(os.getpid(), signal.SIGKILL))
 """
@@ -188,11 +197,12 @@ def test_a_killed_run_leaves_no_worker_behind() -> None:
     """The workers inherit the pipe, so it ends only when all of them have exited."""
     with subprocess.Popen([sys.executable, "-c", KILLED_RUN], stdout=subprocess.PIPE, start_new_session=True) as run:
         try:
-            run.communicate(timeout=60)
+            output, _ = run.communicate(timeout=60)
         except subprocess.TimeoutExpired:
             os.killpg(run.pid, signal.SIGKILL)
             raise
     assert run.returncode == -signal.SIGKILL
+    assert output.count(b"(") == output.count(b")") > 0, "a chunk that is cut short leaves its nodes' folders behind"
 
 
 # The command
