@@ -1,4 +1,4 @@
-# Every target sets itself up: only Python >= 3.11 and make are needed.
+# Every target sets itself up: only Python >= 3.14 and make are needed.
 PYTHON ?= python3
 VENV   := .venv
 BIN    := $(VENV)/bin
@@ -21,6 +21,7 @@ PYTEST = $(PY) -m pytest -q tests --ignore=tests/processes/browser
 BY_FILE = -n $(WORKERS) --dist loadfile
 BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/processes/system/apt-install
+NEW_ENOUGH = import sys; sys.exit(0 if sys.version_info >= (3, 14) else "Python 3.14 or newer is needed, this is " + sys.version.split()[0] + "; $(1)")
 SINCE ?= main
 COVER ?= tests
 EXTENDED := applications simulate-all peer-checks protocol-experiment mutants model-short model test-pages privacy every-setting gateway-faults reference-hospital two-machines guides gateway-peers renewals orders observers long-processes exhaustive test-package first-step rolling-upgrade released-programs \
@@ -43,8 +44,9 @@ help-all: help  ## list the other targets too
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | grep -v $(patsubst %,-e '^%:',$(DAILY) help-all) | $(DESCRIBE) | sort
 
 $(VENV)/.runtime: requirements/runtime.txt
-	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else "Python 3.11 or newer is needed, this is " + sys.version.split()[0] + "; set PYTHON=/path/to/python3.11")'
+	@$(PYTHON) -c '$(call NEW_ENOUGH,set PYTHON=/path/to/python3.14)'
 	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
+	@$(PY) -c '$(call NEW_ENOUGH,run `make clean` to replace $(VENV))'
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/runtime.txt
 	@echo "$(CURDIR)" > $$($(PY) -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/p2pledger-checkout.pth
 	@printf '#!/bin/sh\nexec "$(CURDIR)/$(PY)" -m p2pledger "$$@"\n' > $(BIN)/p2pledger && chmod +x $(BIN)/p2pledger
@@ -70,8 +72,9 @@ native: $(VENV)/.runtime  ## build the optional Rust extension; tiers 2 to 4 and
 
 # What tier 1 needs. It does not wait for a first build of the Rust extension, but keeps an existing one up to date.
 # Most of the installed modules are never imported, so pip does not compile them.
+# The file lists every dependency; `--no-deps` lets requirements/overrides.in hold.
 $(VENV)/.tools: $(VENV)/.runtime requirements/dev.txt | $(VENV)/.plugin $(wildcard $(VENV)/.native)
-	$(PY) -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes -r requirements/dev.txt
+	$(PY) -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r requirements/dev.txt
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.tools $(VENV)/.native
@@ -235,6 +238,7 @@ protocol-experiment: $(VENV)/.dev $(VENV)/.bench  ## the guide "Change the proto
 	$(PY) -m pytest -q tests/simulation --group experiment
 
 $(VENV)/.fuzz: $(VENV)/.dev requirements/fuzz.txt
+	@$(PY) -c 'import sys; sys.exit(0 if sys.version_info < (3, 15) else "Atheris has no build for Python 3.15; run `make clean`, and then `make fuzz PYTHON=python3.14`")'
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/fuzz.txt
 	@touch $@
 
@@ -413,8 +417,7 @@ packages: $(VENV)/.dev pages  ## dist/: wheel, source and, with dpkg-deb, a Debi
 	! command -v dpkg-deb >/dev/null || packages/debian/build $(PY)
 
 requirements:  ## pin requirements/*.in with hashes and without host names (needs uv)
-	for f in runtime gateway pages package dev bench remote fuzz model peers native docs fastapi applications; do uv pip compile --universal --python-version 3.11 --generate-hashes --no-strip-extras --no-emit-index-url --no-header requirements/$$f.in -o requirements/$$f.txt; done
-	$(PYTHON) packages/plain_pins.py requirements/*.txt
+	for f in runtime gateway pages package dev bench remote fuzz model peers native docs fastapi applications; do uv pip compile --universal --python-version 3.14 --override requirements/overrides.in --generate-hashes --no-strip-extras --no-emit-index-url --no-header requirements/$$f.in -o requirements/$$f.txt; done
 
 clean:  ## remove what the targets made
 	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis build dist native/target native/Cargo.lock

@@ -25,9 +25,9 @@ _SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
 
 def main() -> int:
     """Install, run the agent, clean up, and return the agent's exit status."""
-    if sys.hexversion < 0x030B0000:
+    if sys.hexversion < 0x030E0000:
         sys.exit(
-            f"Python 3.11 or newer is needed, but this is {sys.version.split()[0]}; set `python` in the hosts file"
+            f"Python 3.14 or newer is needed, but this is {sys.version.split()[0]}; set `python` in the hosts file"
         )
     settings = json.loads(sys.stdin.buffer.readline())
     archive = sys.stdin.buffer.read(settings["bytes"])

@@ -47,7 +47,7 @@ class Host(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     known_hosts: str = "~/.ssh/known_hosts"
     """The file that must list the host's key."""
     python: str = "python3"
-    """Python 3.11 or newer on the host."""
+    """Python 3.14 or newer on the host."""
     install: bool = True
     """Whether to install the dependencies in a new virtual environment. If false, `python` must already have them."""
     packages: tuple[str, ...] = ()
