@@ -64,7 +64,7 @@ async def come_back(cluster: Cluster) -> tuple[int, float, float]:
             async with open_ledger(cluster.founding, [cluster.address(late)], SigningKey(bytes(32))) as ledger:
                 with trio.fail_after(10):
                     height = (await ledger.status()).height
-        except (P2PLedgerError, trio.TooSlowError):  # It is starting, or reopening its stores.
+        except P2PLedgerError, trio.TooSlowError:  # It is starting, or reopening its stores.
             continue
         process = cluster.members[late].process
         spent = None if process is None else usage(process.pid)

@@ -32,7 +32,7 @@ def usage(pid: int) -> Usage | None:
     try:
         fields = (root / "stat").read_text().rpartition(")")[2].split()
         resident = int((root / "statm").read_text().split()[1])
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return None
     written = None
     with suppress(OSError, ValueError):

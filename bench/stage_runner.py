@@ -318,7 +318,7 @@ class StageRunner:
             seen = await self._validators.all_counters()
             alive = [one for one in seen if one is not None]
             is_quiet = len({one.height for one in alive}) <= 1 and not any(one.unflushed for one in alive)
-            if is_quiet and not any(map(_is_stale, seen, earlier)):
+            if is_quiet and not any(map(_is_stale, seen, earlier, strict=False)):
                 break
         return seen
 

@@ -120,7 +120,7 @@ class Contract:
     row = _of_contract(ContractSession.row)
     page = _of_contract(ContractSession.page)
 
-    async def rows(self, source: str, /, *equal: Any) -> AsyncGenerator[Row, None]:
+    async def rows(self, source: str, /, *equal: Any) -> AsyncGenerator[Row]:
         """Yield (key, value) for the rows of all pages."""
         after = None
         while True:
@@ -130,7 +130,7 @@ class Contract:
             if (after := page.next) is None:
                 return
 
-    async def events(self, start: str = NOW) -> AsyncGenerator[Event, None]:
+    async def events(self, start: str = NOW) -> AsyncGenerator[Event]:
         """Yield the contract's events from a cursor on, like the blocking client."""
         with suppress(Closed):
             while True:

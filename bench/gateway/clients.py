@@ -53,7 +53,7 @@ class Client:
         try:
             with trio.fail_after(wanted.timeout_s):
                 return await self._asked(wanted, began)
-        except (trio.BrokenResourceError, h11.RemoteProtocolError):
+        except trio.BrokenResourceError, h11.RemoteProtocolError:
             await self.close()
             if is_fresh or wanted.method != "GET":
                 raise

@@ -178,7 +178,7 @@ async def _is_taken(custodian: CustodianClient, bundle: bytes, patient: str, pid
     try:
         await custodian.take_in(bundle, [(patient, pid)])
         return True
-    except (Unavailable, Rejected):
+    except Unavailable, Rejected:
         return False
 
 

@@ -371,7 +371,7 @@ def _shape(data: bytes) -> type[SignedGenesis]:
 
     try:
         (version, *rest), *_ = decode(tuple[tuple[Any, ...], ...], data, GENESIS_BYTES_MAX)
-    except (InvalidInput, ValueError):
+    except InvalidInput, ValueError:
         return SignedGenesis  # Not a genesis of any version; decoding will report why.
     if isinstance(version, int) and version > PROTOCOL_VERSION:
         raise UnknownRules(version, PROTOCOL_VERSION, first=1)

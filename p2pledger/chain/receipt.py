@@ -70,7 +70,8 @@ def all_executed(height: Height, outcomes: Outcomes, first: int = 0) -> list[Exe
         return []
     transactions, codes, events = zip(*outcomes, strict=True)
     hashes = merkle.hash_each(b"", [*map(encode, events)])
-    return [*map(Executed, map(ChainReceipt, repeat(height), count(first), transactions, codes, hashes), events)]
+    receipts = map(ChainReceipt, repeat(height), count(first), transactions, codes, hashes)
+    return [*map(Executed, receipts, events, strict=False)]
 
 
 def effects_leaves(receipts: Sequence[ChainReceipt], writes: Mapping[bytes, bytes | None]) -> list[bytes]:

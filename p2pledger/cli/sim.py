@@ -177,14 +177,14 @@ def run(
       p2pledger sim run --seeds 200 --nodes 7 --jobs 2
     """
     from p2pledger.sim.references import build_workload
-    from p2pledger.sim.runs import Tally, run_many
+    from p2pledger.sim.runs import run_many
 
     kind.plan(first)  # Reject invalid options before any worker starts.
     build_workload(kind.workload)
     reported: dict[int, str] = {}
     with _progress(seeds) as bar:
 
-        def advance(tally: Tally) -> None:
+        def advance(tally: "Tally") -> None:
             bar.update(bar.task_ids[0], advance=tally.seeds)
             _report_failures(kind, tally, reported, out)
 

@@ -169,7 +169,7 @@ class Contract:
             require_words(listing.words, self.program, lambda _: current is None or current.version > 1)
         return page
 
-    async def rows(self, source: str, /, *equal: Any) -> AsyncGenerator[Row, None]:
+    async def rows(self, source: str, /, *equal: Any) -> AsyncGenerator[Row]:
         """Yield the rows of all pages. A row that does not change meanwhile comes exactly once from an honest node."""
         page = await self.page(source, *equal, limit=ROWS_MAX)
         while True:
@@ -198,7 +198,7 @@ class EventDecoder:
 
 async def follow_events(
     ledger: LedgerClient, name: str, notices: AsyncIterator[Notice]
-) -> AsyncGenerator[tuple[Notice, str, dict[str, Any]], None]:
+) -> AsyncGenerator[tuple[Notice, str, dict[str, Any]]]:
     """Yield (notice, event's name, fields by name) for one contract, from a feed of the topic `contract`.
 
     Until a call's last event, `notice.next` stays at that call, so resuming there repeats events but never skips one.

@@ -49,7 +49,7 @@ def expiry_of(place: str) -> Expiry:
         return Expiry(place, failure=f"is not trusted: {error.verify_message}")
     except OSError as error:
         return Expiry(place, failure=f"cannot be read: {error.strerror or error}")
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return Expiry(place, failure="is neither a PEM file with certificates nor https://HOST[:PORT]")
     return Expiry(place, int(min(one.not_valid_after_utc for one in chain).timestamp()) * 1000)
 

@@ -289,7 +289,7 @@ def is_line(data: bytes) -> bool:
     """Return whether a file claims to be an export of a single access log entry."""
     try:
         parts = _parts_of(data)
-    except (ValueError, InvalidInput):
+    except ValueError, InvalidInput:
         return False
     return isinstance(parts, dict) and parts.get("format") in (LINE_FORMAT, LATER_LINE_FORMAT, POLICY_LINE_FORMAT)
 
@@ -407,7 +407,7 @@ def code_name(number: int) -> str:
 def _time(milliseconds: int) -> str:
     try:
         return datetime.fromtimestamp(milliseconds // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return f"{milliseconds} ms"
 
 

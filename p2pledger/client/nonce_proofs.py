@@ -90,7 +90,7 @@ class NonceProofs:
                         return verdict
         return Verdict.OPEN
 
-    async def _witnesses(self, votes: Counter[Verdict]) -> AsyncGenerator[Node, None]:
+    async def _witnesses(self, votes: Counter[Verdict]) -> AsyncGenerator[Node]:
         """Yield the listed nodes, and then the other validators if a claim of loss still needs confirming."""
         async for node in self._asker.in_turn():
             yield node

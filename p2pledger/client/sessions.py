@@ -143,7 +143,7 @@ class Sessions:
                     self._make_room(node, account)
                     try:
                         lane = await self._open(node, account)
-                    except (Unavailable, PeerFault):
+                    except Unavailable, PeerFault:
                         self.unreachable[node] = trio.current_time()
                         raise
                     self.unreachable.pop(node, None)
@@ -192,7 +192,7 @@ class Sessions:
         self._suspect[node.key] = addresses[0]
         try:
             lane: _Lane = await self._nursery.start(self._hold, addresses[0], node.key, account)
-        except (Unavailable, PeerFault):
+        except Unavailable, PeerFault:
             if len(addresses) == 1:
                 raise
             lane = await self._nursery.start(self._hold, addresses[1], node.key, account)

@@ -38,5 +38,5 @@ def _parsed(data: bytes | None) -> tuple[float, int]:
     try:
         parts = json.loads(data or b"")
         return parts["time_ms"] / 1000, int(parts["failed"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return 0.0, 0

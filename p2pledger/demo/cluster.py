@@ -77,7 +77,7 @@ class Member:
         """Return the ports that the node has bound, or an empty mapping if it has not bound them yet."""
         try:
             ports: dict[str, int] = json.loads(self.layout.ports.read_text())
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return {}
         return ports
 
@@ -289,7 +289,7 @@ class Cluster:
                     await stream.send_all(f"GET {target} HTTP/1.0\r\nHost: localhost\r\n\r\n".encode())
                     while len(data) < ANSWER_BYTES_MAX and (chunk := await stream.receive_some(65_536)):
                         data += chunk
-            except (OSError, trio.BrokenResourceError):
+            except OSError, trio.BrokenResourceError:
                 return None
             return data.partition(b"\r\n\r\n")[2].decode(errors="replace")
         return None

@@ -263,7 +263,7 @@ async def _with_records_in_vault(setup: GatewaySetup, system: str, patients: Map
                     try:
                         await office.take_in(sample(name), [(identifier, pid)])
                         break
-                    except (Unavailable, Rejected):  # retry until the validators have generated the threshold key
+                    except Unavailable, Rejected:  # retry until the validators have generated the threshold key
                         await trio.sleep(0.5)
     return dataclasses.replace(setup, config=replace(setup.config, mode="vault", vault=VaultsSection(people=system)))
 

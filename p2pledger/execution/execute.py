@@ -175,7 +175,7 @@ class _Run:
             return declined.code + declined.reason, ()
         except (Refused, Rejected) as refusal:
             return int(refusal.code), ()
-        except (MemoryError, RecursionError, OSError):
+        except MemoryError, RecursionError, OSError:
             raise
         except Exception as error:  # a contract must not stop the chain; every node gets the same receipt
             self.alarms.append(

@@ -84,7 +84,7 @@ def inheritance_remarks(in_force: Callable[[], LabellingPolicy]) -> list[StoreFi
     """Return what a gateway's rule of inheritance hides from a ward. `LabelCheck` reports an unusable policy."""
     try:
         return [*inheritance_costs(in_force(), HOME_LABELS)]
-    except (InvalidInput, Unavailable):
+    except InvalidInput, Unavailable:
         return []
 
 

@@ -30,7 +30,7 @@ def read_old_file(path: Path, kind: type[T]) -> T | None:
     """Return what a JSON file holds, or None if it is missing or malformed. Raises StoreError."""
     try:
         return msgspec.json.decode(read_bounded(path, _BYTES_MAX), type=kind)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return None
     except InvalidInput as error:
         raise StoreError(str(error)) from error

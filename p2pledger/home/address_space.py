@@ -21,6 +21,6 @@ def address_space(folder: Path, least: int) -> int:
         try:
             mmap.mmap(-1, _STORES * size, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, 0).close()
             return size
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             size //= 2
     return least

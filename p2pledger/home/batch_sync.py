@@ -65,7 +65,7 @@ def file_system_of(folder: Path) -> str:
             at, _, rest = line.partition(" - ")
             point = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), at.split()[4])
             mounted[Path(point)] = rest.split()[0]  # a later mount hides an earlier one
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return ""
     return next((mounted[one] for one in (folder, *folder.parents) if one in mounted), "")
 

@@ -38,7 +38,7 @@ def note_change(layout: Layout, height: int) -> None:
 def _read(layout: Layout) -> tuple[int, int | None]:
     try:
         height, run = map(int, layout.change_mark.read_bytes().split())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0, None
     return height, run
 

@@ -33,7 +33,7 @@ def _ask_for_gaps(connection: Connector, pid: bytes, vault: str) -> tuple[Detail
 
     try:
         return trio.run(ask).gaps
-    except (Rejected, Unavailable):
+    except Rejected, Unavailable:
         connection.session.say("the custodian has not said whether a restore has lost details; earlier releases cannot")
         return ()
 

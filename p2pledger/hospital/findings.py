@@ -68,5 +68,5 @@ async def _run_doctor(home: Home) -> tuple[dict[str, int], list[str]]:
     try:
         report = json.loads(done.stdout)
         return {"doctor": 0} | report["checks"], [one["reason"] for one in report["findings"]]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return {"doctor": 1}, [f"doctor ended with status {done.returncode} and no report"]

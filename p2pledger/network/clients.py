@@ -231,7 +231,7 @@ class ClientServer:
         with trio.move_on_after(_CLOSING_S):
             try:
                 await stream.send_all(encode_frame(encode(failure), Tag.HELLO))
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 return  # the client has already gone
 
     # A session
@@ -272,7 +272,7 @@ class ClientServer:
     async def _write(self, connection: _Connection) -> None:
         try:
             await connection.outbox.run(connection.stream)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             connection.scope.cancel()
 
     async def _read(self, connection: _Connection, requests: trio.Nursery) -> None:
@@ -302,7 +302,7 @@ class ClientServer:
         except InvalidInput as error:
             self.counters.malformed += 1
             self._reply(connection, None, dialect.failure(None, Code.E_FORMAT, str(error)[:DETAIL_CHARS_MAX]))
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             connection.scope.cancel()
 
     async def _turn(self, connection: _Connection) -> None:

@@ -194,7 +194,7 @@ class FastTlsStream(trio.abc.Stream):
                 self._has_ended = not parts[-1]
         except ssl.SSLWantReadError:
             pass
-        except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+        except ssl.SSLEOFError, ssl.SSLZeroReturnError:
             self._has_ended = True
         except ssl.SSLError as error:
             if error.reason == "UNEXPECTED_EOF_WHILE_READING":  # OpenSSL 3 under early versions of Python 3.11

@@ -70,7 +70,7 @@ class GatewayEnrolment:
                 both.start_soon(record, base)
                 try:
                     found[base] = _patients_in(await PortalGateway(base, outgoing).send(question))
-                except (UnknownRequest, InvalidInput):
+                except UnknownRequest, InvalidInput:
                     failures[base] = "the answer is not that of a current FHIR gateway"
                 except (Outage, ConfigError) as error:
                     failures[base] = str(error)

@@ -21,6 +21,6 @@ def native_or(reference: F, name: str, *sample: Any) -> F:
 
         function: F = getattr(p2pledger_native, name)
         found = function(*sample)
-    except (ImportError, AttributeError, TypeError, ValueError):
+    except ImportError, AttributeError, TypeError, ValueError:
         return reference
     return function if repr(found) == repr(reference(*sample)) else reference  # `==` may skip fields.

@@ -168,7 +168,7 @@ def _libsodium_accepts(check: Check) -> bool:
         return False
     try:
         crypto_sign_open(signature + message, public)
-    except (BadSignatureError, ValueError):
+    except BadSignatureError, ValueError:
         return False
     return True
 

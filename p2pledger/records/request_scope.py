@@ -58,7 +58,7 @@ def _has_room(said: DeclaredAttribute, entries: tuple[IndexEntry, ...]) -> bool:
 def _read(document: str) -> PcfConsent | None:
     try:
         return read_consent(document.encode())
-    except (InvalidInput, Rejected):  # release 0.1.0 granted documents that are refused today
+    except InvalidInput, Rejected:  # release 0.1.0 granted documents that are refused today
         return None
 
 

@@ -131,7 +131,7 @@ class Calls:
         current_call.set(call_id)
         try:
             yield
-        except (OutcomeUnknown, CallIdReused):
+        except OutcomeUnknown, CallIdReused:
             raise
         except Exception as error:
             if await self._cannot_execute(call_id):
@@ -142,7 +142,7 @@ class Calls:
     async def _cannot_execute(self, call_id: str) -> bool:
         try:
             entry = await self.find(call_id)
-        except (StoreError, ConfigError):
+        except StoreError, ConfigError:
             return False
         return entry is None or not entry.attempts or bool(entry.executed and entry.executed.receipt.code != Code.OK)
 

@@ -82,7 +82,7 @@ def own_node(home: Home) -> Node:
     listen = home.config.client_listen
     try:
         port = int(json.loads(home.layout.ports.read_text())["client"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         port = listen.port
     if port == 0:
         raise Unreachable(

@@ -171,7 +171,8 @@ def _spelt_out(plan: Plan, world: World) -> list[Plan]:
         plan = replace(plan, steps_include_setup=not plan.begins_after_setup)
         plan = replace(plan, steps=tuple(recording.steps), probes=tuple(recording.probes), script=(*plan.script, end))
     else:
-        plan = replace(plan, steps=(*map(_resolved, plan.steps, recording.steps), *plan.steps[len(recording.steps) :]))
+        resolved = map(_resolved, plan.steps, recording.steps, strict=False)
+        plan = replace(plan, steps=(*resolved, *plan.steps[len(recording.steps) :]))
     calm = replace(plan.faults, crash=0.0, crash_aimed=0.0, disk=0.0, disk_full=0.0, partition=0.0, isolate=0.0)
     if calm == plan.faults or plan.mishaps or plan.eclipse:
         return [plan]

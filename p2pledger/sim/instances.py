@@ -26,7 +26,7 @@ def fresh_copy(original: T) -> T:
     """Return a deep copy. Attributes that cannot be copied, such as locks and files, are shared with the original."""
     try:
         return copy.deepcopy(original)
-    except (TypeError, copy.Error):
+    except TypeError, copy.Error:
         if isinstance(original, dict):
             return cast(T, {key: fresh_copy(value) for key, value in original.items()})
         if not hasattr(original, "__dict__"):
@@ -38,7 +38,7 @@ def fresh_copy(original: T) -> T:
 def _can_be_copied(value: object, owner: object) -> bool:
     try:
         copy.deepcopy(value, {id(owner): owner})
-    except (TypeError, copy.Error):
+    except TypeError, copy.Error:
         return False
     return True
 

@@ -59,7 +59,7 @@ def without() -> Iterator[Without]:
 def refused(act: Callable[[], object]) -> bool:
     try:
         act()
-    except (ValueError, AssertionError):
+    except ValueError, AssertionError:
         return True
     return False
 

@@ -62,7 +62,7 @@ def test_both_layers_notice_an_unverified_lock_in_a_new_view():
             "tests/defects/peer_checks/unnoticed.toml names a check that is gone"
         )
         with pytest.raises(InvariantBroken, match=r"I23: .* NEW-VIEW .* its certificate"):
-            list(map(fabricator.run_seed, range(10), [4] * 10))
+            list(map(fabricator.run_seed, range(10), [4] * 10, strict=False))
         assert any(noticed(switches, Kind().plans(seed)[-1], [LOCK]) == "I23" for seed in range(10))
 
 

@@ -403,7 +403,7 @@ class _Resolver:
             raise Unavailable("the contents of a pack changed while they were being listed; try again")
         return tuple(found)
 
-    async def _search(self, packs: Sequence[ShortHandle], kind: ContentKind) -> AsyncGenerator[bytes, None]:
+    async def _search(self, packs: Sequence[ShortHandle], kind: ContentKind) -> AsyncGenerator[bytes]:
         for at in range(0, len(packs), CONTENTS_PACKS_MAX):
             after: bytes | None = b""
             while after is not None:

@@ -60,7 +60,7 @@ class AnalysedCuts:
         """
         try:
             return self._match(path.name, (row.bytes for row in read_rows_of(path, participant)), self.cuts)
-        except (InvalidInput, ProofError):
+        except InvalidInput, ProofError:
             if self.legacy:
                 with suppress(InvalidInput, ProofError, OSError):  # The error above describes the problem better.
                     rows, gaps = read_legacy_rows(path, participant)

@@ -126,7 +126,7 @@ def _read_plain_line(data: bytes) -> Sample | None:
     """Return the sample of a line that has only the usual members, or None if the line needs a closer look."""
     try:
         line = _plain_line.decode(data)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return None
     if data.count(b",") != 3 + (line.unit is not UNSET) + (line.sequence is not UNSET):
         return None  # A key may occur twice, and msgspec would keep only the last.

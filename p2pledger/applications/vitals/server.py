@@ -110,7 +110,7 @@ class VitalsService:
                     rest.clear()
                 if len(rest) <= LINE_BYTES_MAX:  # Beyond that, the line is refused when it ends.
                     rest += beginning
-        except (trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError:
             return
         finally:
             self._senders.remove(sender)

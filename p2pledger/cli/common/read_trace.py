@@ -41,5 +41,5 @@ def _user() -> str:
     """Return who runs the command. Operators become the services' account with sudo."""
     try:
         return os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):  # A container may have no name for its user.
+    except KeyError, OSError:  # A container may have no name for its user.
         return f"user {os.getuid()}"

@@ -105,7 +105,7 @@ class Instant(click.ParamType[int]):
             found = datetime.fromisoformat(value.replace(" UTC", "Z"))  # Accept the format that `moment` prints.
             if re.fullmatch(r"\d{4}-\d\d-\d\d", value):
                 found = (found + self._days).astimezone()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             self.fail(f"{value!r} is not a date such as 2027-01-31 or a time such as 2026-11-22T08:00:00Z", param, ctx)
         if found.tzinfo is None:
             self.fail(f"{value!r} has no time zone; end it with Z or an offset like +02:00", param, ctx)

@@ -88,7 +88,7 @@ def submit_grant(connection: Connection, grant: Grant, cards: Sequence[Path]) ->
     key = connection.persona().signing
     try:
         receipt = connection.ask(key, lambda ledger: ledger.submit(*grant.ended[:room], *grant.entries))
-    except (Refused, Rejected):
+    except Refused, Rejected:
         for path in cards:
             path.unlink()
         raise

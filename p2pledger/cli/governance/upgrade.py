@@ -102,7 +102,7 @@ def _next_step(connection: Connection) -> str:
     has = f"the chain has protocol version {present}"
     try:
         found = fetch_membership(connection)
-    except (ConfigError, InvalidInput):
+    except ConfigError, InvalidInput:
         return f"{has}, and its members can adopt version {present + 1}; they see how far that is in 'proposal list'"
     if found.following is not None and found.following.rules > present:
         return f"{has}; version {found.following.rules} begins at height {found.following.first}"

@@ -172,7 +172,7 @@ def credential(
     operation = issue_credential(subject, role, start, now + span_ms, groups=named, licence_commit=licence)
     try:
         _submit(connection, operation)
-    except (Refused, Rejected):
+    except Refused, Rejected:
         if token_file is not None:
             token_file.unlink()  # The credential was refused, so the token will never be valid.
         raise

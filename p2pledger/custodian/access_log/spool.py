@@ -44,7 +44,7 @@ def is_written_soon(write: Callable[[], None]) -> bool:
     trio.lowlevel.start_thread_soon(partial(copy_context().run, attempt), lambda _: None)
     try:
         written.result(WAIT_S)
-    except (DatabaseError, TimeoutError):
+    except DatabaseError, TimeoutError:
         return False
     return True
 

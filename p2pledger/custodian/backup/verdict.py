@@ -47,7 +47,7 @@ def verdict_of(backup: Path) -> Verdict | None:
                 "Install a newer release"
             )
         return msgspec.json.decode(data, type=Verdict)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return None
 
 

@@ -22,7 +22,7 @@ async def silent_vault(home: Home) -> list[DoctorFinding]:
     """Report a running vault service that does not answer on its port."""
     try:
         port = int(json.loads(home.layout.vault_ports.read_text())["vault"])
-    except (OSError, ValueError, KeyError, TypeError):  # The service has not opened its port yet.
+    except OSError, ValueError, KeyError, TypeError:  # The service has not opened its port yet.
         return []
     host = home.config.vault_listen.host
     failure = await _vault_failure(home, {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), port)  # noqa: S104

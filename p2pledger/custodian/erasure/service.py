@@ -108,7 +108,7 @@ class Eraser:
         try:
             while await _in_thread(partial(next, steps, "")):
                 pass
-        except (P2PLedgerError, OSError):
+        except P2PLedgerError, OSError:
             with suppress(P2PLedgerError):  # The holders need not wait for our backups or old versions.
                 await self._instruct_holders(asked)
             raise

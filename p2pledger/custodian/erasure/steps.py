@@ -324,7 +324,7 @@ def is_part_of_record(sealed: bytes, manifest: Manifest, index: int, box: BoxKey
             check_capsule(sealed, label_of(ref, manifest.pid, manifest.custodian, chain, manifest.key_epoch))
         else:
             open_record(sealed, ref, manifest, box)
-    except (InvalidInput, ProofError):
+    except InvalidInput, ProofError:
         return False
     return True
 

@@ -307,7 +307,7 @@ def _updated(resource: Any) -> float | None:
     """Return `meta.lastUpdated` as a timestamp, or None."""
     try:
         return datetime.fromisoformat(resource["meta"]["lastUpdated"]).timestamp()
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 
@@ -315,7 +315,7 @@ def _version(resource: Any) -> int | None:
     """Return `meta.versionId` if it is a number, or else None."""
     try:
         return int(resource["meta"]["versionId"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 

@@ -79,7 +79,7 @@ class SearchableElements:
             return None
         try:
             members = _MEMBERS.decode(self._vault.open_entry(manifest, entry))
-        except (Rejected, msgspec.DecodeError):  # A fetch finds a replica's copy, or reports the damage.
+        except Rejected, msgspec.DecodeError:  # A fetch finds a replica's copy, or reports the damage.
             return None
         elements, size = dict[str, bytes](), _RECORD_BYTES
         for name in filter(members.__contains__, _searchable(entry.resource_type)):

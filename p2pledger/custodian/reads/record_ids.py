@@ -54,7 +54,7 @@ class RecordIds:
         try:
             held = await self._visible(reader, request) if is_partner else _with_documents(request.listed)
             uses = await trio.to_thread.run_sync(self._uses, names)
-        except (Unavailable, StoreError, Rejected):  # `follow_always` logs the reason.
+        except Unavailable, StoreError, Rejected:  # `follow_always` logs the reason.
             return SharedIdsReply(None)
         marks, listed = {mark(name, request.question.pid) for name in held}, uses.keys() & request.listed
         own = {x for x in listed if uses[x].chart in marks or (x in held and uses[x].are_copies)}

@@ -109,7 +109,7 @@ class ReleaseJudge:
         batches = {one.batch_id for one in openings}
         try:
             manifests = await trio.to_thread.run_sync(lambda: {one: self.vault.manifest(one) for one in batches})
-        except (Rejected, StoreError):
+        except Rejected, StoreError:
             if replicas is None or not replicas.holders:
                 raise
             manifests = {one: await self._any_copy(one, replicas) for one in batches}

@@ -168,7 +168,7 @@ class OperatorFiles:
     def _examine(self, path: Path) -> Version:
         try:
             status = path.stat()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return _MISSING
         except OSError as error:
             raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error

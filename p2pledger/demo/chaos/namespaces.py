@@ -102,7 +102,7 @@ def http_get(index: int, port: int, target: str) -> str | None:
             with closing(HTTPConnection("127.0.0.1", port, timeout=5)) as connection:
                 connection.request("GET", target)
                 return connection.getresponse().read().decode()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return None
         finally:
             assert enter(here.fileno(), 0) == 0, os.strerror(ctypes.get_errno())

@@ -151,7 +151,7 @@ class _Link:
                 await self.send(chunk)
         await self.send(None)
 
-    async def chunks(self) -> AsyncGenerator[bytes, None]:
+    async def chunks(self) -> AsyncGenerator[bytes]:
         """Yield the body of a streamed response, and close the connection."""
         try:
             while (chunk := await self.receive()) is not None:

@@ -77,7 +77,7 @@ class PortalAccess:
                 response = Response(await self._answer(Request(scope, receive)), headers=_NOT_STORED)
         except InvalidInput as error:
             response = PlainTextResponse(str(error), 403 if isinstance(error, Rejected) else 400)
-        except (P2PLedgerError, RequestError, trio.TooSlowError):
+        except P2PLedgerError, RequestError, trio.TooSlowError:
             response = PlainTextResponse("the gateway cannot reach its vault service or upstream server", 503)
         await response(scope, receive, send)
 

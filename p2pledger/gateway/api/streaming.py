@@ -21,7 +21,7 @@ _FILE_ROUTES = ("/Binary", "/Binary/{id}", FILE_PATH, READ_FILE_PATH)
 class StreamedResponse(Response):
     """A response whose body is sent chunk by chunk. Its headers must have the `Content-Length`."""
 
-    def __init__(self, chunks: AsyncGenerator[bytes, None], status: int, headers: Mapping[str, str]) -> None:
+    def __init__(self, chunks: AsyncGenerator[bytes], status: int, headers: Mapping[str, str]) -> None:
         super().__init__(b"", status, headers)
         self.chunks = chunks
 
@@ -33,7 +33,7 @@ class StreamedResponse(Response):
         await send({"type": "http.response.body"})
 
 
-async def one_by_one(chunks: Iterable[bytes]) -> AsyncGenerator[bytes, None]:
+async def one_by_one(chunks: Iterable[bytes]) -> AsyncGenerator[bytes]:
     """Yield chunks that are at hand."""
     for chunk in chunks:
         yield chunk

@@ -332,7 +332,7 @@ class Exports:
                 async with self._slots, self.files.store.locks.hold("exports", name.encode(), wait_s=0):
                     run, request = await trio.to_thread.run_sync(self.files.begin_run, name)
                     await self._run_to_end(run, _order_of(query, request))
-        except* (LockBusy, RunEnded):
+        except* LockBusy, RunEnded:
             pass
         except* StoreError as errors:
             _log.warning("job_interrupted", job="exports", reason=str(errors.exceptions[0]))

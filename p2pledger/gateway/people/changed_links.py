@@ -93,7 +93,7 @@ class ChangedLinks:
         try:
             with trio.fail_after(_WAIT_S):
                 began_ms, _ = await self._search(self._since_ms, set())
-        except (RequestError, trio.TooSlowError):
+        except RequestError, trio.TooSlowError:
             _log.warning("links_not_followed", reason="the search for changed Patients fails or takes long")
             began_s = trio.current_time() + _WAIT_S  # The requests in the queue must not each wait as long.
         self._searched_s, self._since_ms = began_s, began_ms - _OVERLAP_MS

@@ -121,7 +121,7 @@ class Charts:
         """Return a chart's `scopes`. While the custodian is down, they come from the copy of the state."""
         try:
             return (await self.of(pid)).scopes
-        except (Unavailable, PeerFault):
+        except Unavailable, PeerFault:
             if (copy := self._copy) is None:
                 raise
             await copy.catch_up()

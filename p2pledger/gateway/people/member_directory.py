@@ -271,7 +271,7 @@ class MemberDirectory:
         """Return `pid_for` and `chart` in one request, unless the patient has to be enrolled first."""
         try:
             pid, chart = await self._charts.find(DescribePatientOf(self.people, table_value(patient)))
-        except (Unavailable, PeerFault):  # A search has cached the chart's names under its pid.
+        except Unavailable, PeerFault:  # A search has cached the chart's names under its pid.
             if (pid := self._cached_pid(table_value(patient))) is None:
                 raise
             return pid, await self.chart(pid)

@@ -69,7 +69,7 @@ class GatewayNaming:
             try:
                 known = await self._ask_key_names(subject)
                 self._known[subject] = revision, known
-            except (Unavailable, PeerFault):
+            except Unavailable, PeerFault:
                 if known is None:
                     raise
         assert known is not None, "without an earlier answer there is no time limit"

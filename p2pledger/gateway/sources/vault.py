@@ -289,7 +289,7 @@ class VaultReader:
         """Return whether an id that a record's own server gave its patient is somebody else's at this gateway."""
         try:
             charts = [(vault.custodian.organisation, pid) for vault, pid in await self._charts(name)]
-        except (Unavailable, PeerFault):  # The gateway's own id for the patient is never wrong.
+        except Unavailable, PeerFault:  # The gateway's own id for the patient is never wrong.
             return True
         return bool(charts) and (one.custodian.organisation, one.ticket.pid) not in charts
 
@@ -334,7 +334,7 @@ class VaultReader:
 
     async def _patients_with(
         self, query: RecordQuery, requester: Requester, kind: str, identifier: str, version: str = ""
-    ) -> AsyncGenerator[str, None]:
+    ) -> AsyncGenerator[str]:
         """Yield the patient in whose chart to look for a record, which its id does not tell. See `vault_ids`."""
         if query.caller.patient is not None or kind == "Patient":
             if query.chart in (None, patient := query.caller.patient or identifier):
@@ -624,7 +624,7 @@ class VaultReader:
             try:
                 with trio.fail_after(vault.timeout_s):
                     doubts = await self.sessions.doubts(requester, vault.custodian, pid)
-            except (Unavailable, PeerFault, Rejected, trio.TooSlowError):
+            except Unavailable, PeerFault, Rejected, trio.TooSlowError:
                 warnings.append(f"{vault.name} could not say whether records are missing.")
             else:
                 warnings += [IN_DOUBT] * any(one in types for one in doubts.in_doubt)
@@ -800,7 +800,7 @@ class VaultReader:
                             await listing_of(requester, vault.custodian, _NO_PID, b"")
             except CannotCosign:
                 missing[vault.name] = _TOO_OLD
-            except (Unavailable, PeerFault, trio.TooSlowError):
+            except Unavailable, PeerFault, trio.TooSlowError:
                 missing[vault.name] = _SILENT
             except Rejected as error:
                 if error.code is not Code.E_COMMIT_MISMATCH:

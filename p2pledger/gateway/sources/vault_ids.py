@@ -147,7 +147,7 @@ class ChartChoice:
     def _is_unmistakable(self) -> bool:
         return self.query.chart is not None or is_globally_unique(self.identifier)
 
-    async def charts(self) -> AsyncGenerator[str, None]:
+    async def charts(self) -> AsyncGenerator[str]:
         """Yield the chart that is meant, and then the merged chart that has the record if the first one lacks it.
 
         A guess must not write to a patient's log, so a chart that is not open here is yielded only if it lists the id.

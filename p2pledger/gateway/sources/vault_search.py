@@ -157,7 +157,7 @@ class VaultSearch:
             try:
                 with trio.fail_after(self.timeouts_s[custodian.organisation] + len(wanted) * RECORD_S):
                     return await custodian.matches(self.requester.keys, request)
-            except (Rejected, Unavailable, PeerFault, trio.TooSlowError):
+            except Rejected, Unavailable, PeerFault, trio.TooSlowError:
                 self._failed.add(custodian.organisation)
         return None
 

@@ -736,7 +736,7 @@ def _is_standing_refusal(body: bytes, standing: frozenset[str]) -> bool:
     """Return whether every reason that an error response gives is a standing notice."""
     try:
         notices = [*notices_in(json.loads(body[:_OUTCOME_BYTES_MAX]))]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return bool(notices) and not any(standing.isdisjoint(one.codes) for one in notices)
 

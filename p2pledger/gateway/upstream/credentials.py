@@ -209,7 +209,7 @@ def _private_key(text: str) -> RSAKey | ECKey:
     else:
         try:
             key = import_key(pem[0], "RSA")
-        except (JoseError, ValueError):
+        except JoseError, ValueError:
             key = import_key(pem[0], "EC")
     if not isinstance(key, RSAKey | ECKey):
         raise ValueError("not an RSA or EC key")
@@ -229,7 +229,7 @@ def _granted(status: int, body: bytes) -> tuple[str, float]:
     """Return the Authorization header and the lifetime in a token response. Raise NO_UPSTREAM with the reason."""
     try:
         answer: dict[str, Any] = dict(json.loads(body))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         answer = {}
     if status != 200:
         code = str(answer.get("error", ""))  # The description beside it may repeat the secret.

@@ -102,7 +102,7 @@ class FileDownload:
         start = bytes(splitter.rest).partition(next(iter(splitter.files)).encode())[0]
         try:
             item = described(self._parsed(start + b'"}'), findings)
-        except (InvalidInput, RequestError):  # Its type or id comes later.
+        except InvalidInput, RequestError:  # Its type or id comes later.
             return self.placeholder(findings)
         self._remember(item)
         return item

@@ -178,7 +178,7 @@ class OrderedScan:
         else:
             try:  # A clinical date can lie in other elements than the server sorts by, so our own order is better.
                 await self._sort_here(count, scan.upstream.records_max, self._allowance)
-            except (TooManyRecords, TooSlow):
+            except TooManyRecords, TooSlow:
                 await self._begin_by_date(count)
 
     async def _begin_by_date(self, count: int) -> None:

@@ -46,7 +46,7 @@ class LabelWarnings:
             parts = [*_parts(data, files)]
             is_unknown = has_only_unknown_labels({"contained": parts}, tag_labels(tables))
             return is_unknown and not any(judge(part, tables)[0] for part in parts)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
 
 

@@ -183,7 +183,7 @@ def _parsed(body: bytes) -> dict[str, Any] | None:
     """Return the resource in a body, or None if it has something else."""
     try:
         value = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return value if isinstance(value, dict) else None
 

@@ -280,7 +280,7 @@ def _alternatives(scope: Scope) -> list[_Named]:
 
 def _shares_named(asked: tuple[tuple[Handle, ...], ...], *scopes: list[_Named]) -> bool:
     said = tuple(handles or None for handles in asked)
-    return any(all(map(_shares, said, *chosen)) for chosen in product(*scopes))
+    return any(all(map(_shares, said, *chosen, strict=False)) for chosen in product(*scopes))
 
 
 def _shares(*sets: Sequence[Handle] | None) -> bool:

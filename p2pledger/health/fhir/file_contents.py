@@ -175,7 +175,7 @@ def _stated(binary: Mapping[str, Any]) -> Findings:
             try:
                 coded, is_examined, problem = json.loads(one["valueString"])
                 return Findings(dict(coded), bool(is_examined), str(problem), _stated_patient(binary))
-            except (KeyError, TypeError, ValueError, RecursionError):
+            except KeyError, TypeError, ValueError, RecursionError:
                 return Findings.of_unreadable("the stored findings are malformed")
     return Findings()
 

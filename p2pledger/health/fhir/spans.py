@@ -382,7 +382,7 @@ class _Text:
         """Parse the next value without consuming it. Return None if it is too large or not valid JSON."""
         try:
             return self._decoded()[0]
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
 
     def value(self, where: str) -> tuple[Any, str]:

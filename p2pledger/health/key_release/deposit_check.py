@@ -113,7 +113,7 @@ def valid_share_indices(work: VerifiedDeposit, holder: ShareHolder) -> tuple[int
     for one in work.shown:
         try:
             holder.check(one.capsule, one.label)
-        except (InvalidInput, ProofError):
+        except InvalidInput, ProofError:
             continue
         good.append(one.label.index)
     return tuple(good)

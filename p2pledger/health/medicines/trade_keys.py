@@ -133,7 +133,7 @@ def _holds(proof: RingSignature, accounts: tuple[AccountKey, ...], context: byte
     """Verify a ring signature. The result is cached, because a node verifies on admission and again on execution."""
     try:
         check_ring(proof, accounts, context, message)
-    except (InvalidInput, ProofError):
+    except InvalidInput, ProofError:
         return False
     return True
 

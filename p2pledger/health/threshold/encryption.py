@@ -97,7 +97,7 @@ def is_box_key(public: bytes) -> bool:
     """Return whether this X25519 key is usable: not one of the small-order points, which give a fixed shared secret."""
     try:
         crypto_scalarmult(_ANY_SECRET, public)
-    except (SodiumError, TypeError, ValueError):
+    except SodiumError, TypeError, ValueError:
         return False
     return True
 

@@ -138,12 +138,12 @@ def open_with(
     for index in sorted(shares):
         try:
             readable[index] = read(_known(index, release), shares[index])
-        except (InvalidInput, ProofError):
+        except InvalidInput, ProofError:
             wrong.append(index)
         if len(readable) == release.threshold:
             try:
                 return OpenedKey(unwrap(readable), tuple(wrong))
-            except (InvalidInput, ProofError):
+            except InvalidInput, ProofError:
                 break  # One of the shares is invalid, or the capsule is.
     good, invalid = _verified(release, shares, read, verifier())
     if len(good) < release.threshold:
@@ -168,7 +168,7 @@ def _verified(
             share = read(_known(index, release), shares[index])
             verify(index, share)
             good[index] = share
-        except (InvalidInput, ProofError):
+        except InvalidInput, ProofError:
             invalid.append(index)
     return good, invalid
 

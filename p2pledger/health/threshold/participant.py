@@ -105,7 +105,7 @@ class Participant:
                 return None
             share = as_scalar(self.box.open(sealed.sealed, ceremony.box_context(dealer, receiver)))
             check_share(share, check_commitments(dealt.commitments, ceremony.threshold), receiver)
-        except (InvalidInput, ProofError):
+        except InvalidInput, ProofError:
             return None
         return share
 

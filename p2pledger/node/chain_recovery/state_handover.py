@@ -128,7 +128,7 @@ def is_kept(layout: Layout, chain: ChainId) -> bool:
         return False
     try:
         head = next(_parts(kept_in(layout)), None)
-    except (InvalidInput, ProofError):
+    except InvalidInput, ProofError:
         return False
     return isinstance(head, InheritanceHead) and head.chain == chain
 

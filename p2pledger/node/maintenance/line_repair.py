@@ -56,7 +56,7 @@ def lines_in(path: Path, logs: LogFormat, chain: ChainId, scratch: Path | None) 
                 lines = OtherLines(LineStore(logs, snapshot.lines), NOTHING.get if "state" in damage else snapshot.get)
             else:
                 damage["lines"] = "out of reach"
-        except (ConfigError, StoreError):
+        except ConfigError, StoreError:
             damage = {"lines": "out of reach"}
         if "lines" in damage:
             store = stack.enter_context(scratch_store(chain, scratch))

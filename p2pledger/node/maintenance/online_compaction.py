@@ -55,5 +55,5 @@ def _await_return(ask: Ask, home: Home) -> None:
         try:
             if ask(home.keys.node, work):
                 return
-        except (Unreachable, Unavailable):
+        except Unreachable, Unavailable:
             continue

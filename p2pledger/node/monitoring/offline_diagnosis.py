@@ -40,7 +40,7 @@ def diagnose_offline(home: Home, failure: str) -> tuple[str, str]:
 def _is_stopped(process: int) -> bool:
     try:
         return Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()[0] in "Tt"
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return False
 
 

@@ -66,7 +66,7 @@ def counted(reader: BlockReader, month: str, nodes: Mapping[bytes, str]) -> dict
 def _released(data: bytes) -> int:
     try:
         operations = parse(data).operations_by(decode_operations)
-    except (InvalidInput, Rejected):
+    except InvalidInput, Rejected:
         return 0  # a malformed transaction releases nothing
     return sum(len(one.releases) for one in operations if isinstance(one, ReleaseReceipt))
 

@@ -59,7 +59,7 @@ async def _await_turn(home: Home) -> None:
 async def _is_free(home: Home) -> bool:
     try:
         await _await_turn(home)
-    except (Unavailable, PeerFault, Rejected):
+    except Unavailable, PeerFault, Rejected:
         return False
     return True
 

@@ -33,7 +33,7 @@ def fastest_buffer() -> BufferFactory:
     """Choose the buffer. An extension that was built from other sources may lack it, or behave differently."""
     try:
         return native_buffer if USES_NATIVE and _sample(native_buffer) == _sample(PythonBuffer) else PythonBuffer
-    except (ImportError, AttributeError, TypeError, ValueError):
+    except ImportError, AttributeError, TypeError, ValueError:
         return PythonBuffer
 
 

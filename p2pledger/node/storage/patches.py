@@ -67,7 +67,7 @@ def _patch_between(old: bytes, new: bytes) -> bytes | None:
         return first
     cut = _cutter(len(new) // CELL)
     cells = cut.unpack(new)
-    others = compress(count(), map(ne, cut.unpack(old), cells))
+    others = compress(count(), map(ne, cut.unpack(old), cells, strict=False))
     return first + b"".join([_ONE.pack(place, 1, 1, cells[place]) for place in others])
 
 

@@ -176,7 +176,7 @@ async def _respond(endpoint: Endpoint, request: Request) -> Response:
         return _problem(HTTPStatus.BAD_REQUEST, str(error))
     except NotFound as error:
         return _problem(HTTPStatus.NOT_FOUND, str(error))
-    except (P2PLedgerError, trio.TooSlowError):  # Their messages name the nodes' addresses.
+    except P2PLedgerError, trio.TooSlowError:  # Their messages name the nodes' addresses.
         return _problem(HTTPStatus.SERVICE_UNAVAILABLE, "the nodes do not answer; see /status, and try again later")
 
 

@@ -134,7 +134,7 @@ class _Search:
             return await self.identities.of(patient.did)
         try:
             theirs = (await self._ask_vault(patient.organisation, patient.did)).identity
-        except (Unavailable, PeerFault):  # The chart names that hospital already.
+        except Unavailable, PeerFault:  # The chart names that hospital already.
             return SharedIdentity()
         return SharedIdentity(tuple(self.identities.shared(theirs.identifiers)), theirs.birth_date)
 

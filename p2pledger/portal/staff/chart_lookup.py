@@ -145,7 +145,7 @@ class ChartLookup:
             with trio.fail_after(_GATEWAY_S):
                 system = await self._gateway_system(person, call)
             pids, is_silent = await self._by_number(call.text), False
-        except (Outage, trio.TooSlowError):  # The other sources still open.
+        except Outage, trio.TooSlowError:  # The other sources still open.
             system, pids, is_silent = None, await self._enrolled_as(call.text), True
         patient = await self.requests.employer.identity(pids[0]) if len(pids) == 1 else None
         log = SearchLog(self.requests.employer)
@@ -193,7 +193,7 @@ class ChartLookup:
         try:
             with trio.fail_after(_GATEWAY_S):
                 return await self._with_gateway(person, call, patient, replace(place))
-        except (Outage, trio.TooSlowError):
+        except Outage, trio.TooSlowError:
             is_in_vault = place.has_offline_note or await self.names.has_records(pid)
             return replace(place, gateway="silent", is_in_vault=is_in_vault)
 

@@ -158,7 +158,7 @@ class StaffSessions:
             return None
         try:
             found = SignedIn.load(self._keys(_PASS).open(bytes.fromhex(cookie), b"", "the cookie")[1])
-        except (ValueError, StoreError):
+        except ValueError, StoreError:
             return None
         return replace(found, is_emergency_only=True) if time.time() < found.ends_s else None
 

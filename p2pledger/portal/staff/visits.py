@@ -90,6 +90,6 @@ class Visits:
             with trio.fail_after(_VAULT_S):
                 async with open_vault_session(self.vaults[custodian], key, chain) as vault:
                     is_kept = (await vault.ask(check, CardCheckReply)).is_kept
-        except (P2PLedgerError, trio.TooSlowError):
+        except P2PLedgerError, trio.TooSlowError:
             return "its vault service does not answer"
         return None if is_kept else "waiting for the patient's phone to deliver the permission"

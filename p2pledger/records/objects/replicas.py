@@ -230,7 +230,7 @@ class Replicas:
         for name in chosen:
             try:
                 contents[name] = await self._own_bytes(name)
-            except (Rejected, StoreError):
+            except Rejected, StoreError:
                 spoiled.append(name)
                 contents[name] = await self._from_others(name)
         findings = [Finding("our own store", len(chosen), len(chosen) - len(spoiled), tuple(spoiled))]
@@ -244,7 +244,7 @@ class Replicas:
         for name in names:
             try:
                 await self._own_bytes(name)
-            except (Rejected, StoreError):
+            except Rejected, StoreError:
                 try:
                     await self.restore(name)
                     mended.restored += 1

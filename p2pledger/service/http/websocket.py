@@ -110,7 +110,7 @@ class BrowserRelay:
         async def until_done(relay: Callable[[], Awaitable[int]]) -> None:
             try:
                 codes.append(await relay())
-            except (trio.BrokenResourceError, trio.ClosedResourceError, InvalidInput):
+            except trio.BrokenResourceError, trio.ClosedResourceError, InvalidInput:
                 codes.append(NODE_UNREACHABLE)
             nursery.cancel_scope.cancel()
 
@@ -118,7 +118,7 @@ class BrowserRelay:
             async with self._connect(node) as stream, trio.open_nursery() as nursery:
                 nursery.start_soon(until_done, lambda: _to_node(socket, stream, visitor.budget))
                 nursery.start_soon(until_done, lambda: _to_browser(stream, socket))
-        except (OSError, PeerFault, trio.BrokenResourceError, trio.TooSlowError):
+        except OSError, PeerFault, trio.BrokenResourceError, trio.TooSlowError:
             return NODE_UNREACHABLE
         return codes[0]
 
@@ -161,7 +161,7 @@ async def _to_browser(stream: trio.abc.ReceiveStream, socket: WebSocket) -> int:
             return NODE_UNREACHABLE
         try:
             await socket.send_bytes(frame)
-        except (RuntimeError, WebSocketDisconnect):
+        except RuntimeError, WebSocketDisconnect:
             return ENDED
 
 

@@ -37,7 +37,7 @@ def _wide(purpose: bytes, data: bytes, key: bytes) -> bytes:
 def _decrypt(key: bytes, data: bytes, context: bytes) -> bytes | None:
     try:
         return bytes(crypto_aead_xchacha20poly1305_ietf_decrypt(data, context, bytes(24), key))
-    except (CryptoError, ValueError, TypeError):
+    except CryptoError, ValueError, TypeError:
         return None
 
 
@@ -46,7 +46,7 @@ def unseal(secret: bytes, sealed: bytes, context: bytes) -> bytes | None:
     public, ephemeral = crypto_scalarmult_base(secret), sealed[:32]
     try:
         shared = crypto_scalarmult(secret, ephemeral)
-    except (CryptoError, ValueError, TypeError):
+    except CryptoError, ValueError, TypeError:
         return None
     return _decrypt(_wide(b"p2pl/sealed/1", ephemeral + public + context, shared)[:32], sealed[32:], b"")
 

@@ -95,7 +95,7 @@ def holds(key: bytes, message: bytes, signature: bytes) -> bool:
     """Return whether `signature` is a valid Ed25519 signature of `message` by `key`."""
     try:
         crypto_sign_open(signature + message, key)
-    except (BadSignatureError, ValueError):
+    except BadSignatureError, ValueError:
         return False
     return True
 

@@ -165,7 +165,7 @@ class JournalParts:
         """Return whether the records may be shown and whether that was journalled, or None for an error response."""
         try:
             outcome = await self._decisions.decide(*self._arguments(read))
-        except (RequestError, Rejected):
+        except RequestError, Rejected:
             return None
         return bool(outcome.places), outcome.is_journalled
 

@@ -72,7 +72,7 @@ class GatewayProcess:
             try:
                 with trio.CancelScope() as self._scope:
                     await self._run()
-            except* (P2PLedgerError, OSError):
+            except* P2PLedgerError, OSError:
                 if not self.is_dead:
                     raise
             await trio.sleep(self._chance.uniform(0.05, 0.5))

@@ -111,7 +111,7 @@ class SyncLies:
                 continue
             try:
                 check_past(lie, parent, EpochConfigs(known.founding, epochs))
-            except (InvalidInput, ProofError):
+            except InvalidInput, ProofError:
                 continue
             self._told.add(kind)
             break

@@ -69,7 +69,7 @@ class Switches:
     def call(self, check: str) -> Iterator[None]:
         try:
             yield
-        except (InvalidInput, ProofError):
+        except InvalidInput, ProofError:
             if self.refuses(check, True):
                 raise
 

@@ -80,7 +80,7 @@ def _once(random: Random, data: bytes, others: Sequence[bytes], syntax: Syntax) 
             root = [reads(data)]
             _change_node(random, root, [reads(random.choice(others))])
             return writes(root[0], random)
-        except (ValueError, OverflowError, TypeError, RecursionError, msgpack.exceptions.UnpackException):
+        except ValueError, OverflowError, TypeError, RecursionError, msgpack.exceptions.UnpackException:
             pass  # broken already, or not to be written so
     if syntax == "text" and random.random() < 0.7:
         return _with_other_words(random, data)

@@ -42,7 +42,7 @@ def get(port, path, headers=None):
         connection.request("GET", path, headers=headers or {})
         response = connection.getresponse()
         return response.status, response.read().decode()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return 0, ""
     finally:
         connection.close()

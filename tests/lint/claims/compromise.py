@@ -453,7 +453,7 @@ def _open_a_one_time_secret(thief: Thief) -> Code:
     try:
         share = OneTimeHolder(among, BoxSecret(thief.seed)).release(capsule, label, access, token_bytes)
         among.open(capsule, label, access, reader, {1: share})
-    except (InvalidInput, TooFewShares):
+    except InvalidInput, TooFewShares:
         return Code.E_COMMIT_MISMATCH
     return Code.OK
 

@@ -141,7 +141,7 @@ class Installation:
             case steps.Store(records, sent) if sent:
                 try:
                     await self.custodians[OURS].ingest(records[0].chart, [*map(self.resource, sent)])
-                except (Rejected, Unavailable):
+                except Rejected, Unavailable:
                     if not change.may_be_refused:
                         raise
                     self.state = before

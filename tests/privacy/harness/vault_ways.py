@@ -60,7 +60,7 @@ async def open_chart(installation: Installation, caller: Caller, query: Open) ->
             statuses = {Code.E_QUOTA: 429, Code.E_STALE: 503, Code.E_BUSY: 503}
             statuses |= dict.fromkeys(_DAMAGED if installation.state.outages & DAMAGE else (), 503)
             return web.Response(statuses.get(error.code, 403), error.code.name.encode())
-        except (Unavailable, trio.TooSlowError):
+        except Unavailable, trio.TooSlowError:
             return web.Response(503)
     entries = [{"resource": json.loads(data)} for data in sorted(one.data for one in records)]
     if reader.is_limited and installation.state.outages & DAMAGE:

@@ -39,7 +39,7 @@ def height(home: Path) -> int:
         port = json.loads((home / "ports.json").read_text())["ops"]
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=5) as page:
             found = re.search(r"^p2pledger_execution_height (\d+)", page.read().decode(), re.MULTILINE)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return int(found[1]) if found else 0
 

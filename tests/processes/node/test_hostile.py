@@ -278,7 +278,7 @@ async def drip(stream: trio.SocketStream) -> None:
             while True:
                 await stream.send_all(b"\x16")
                 await trio.sleep(0.5)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return
 
 

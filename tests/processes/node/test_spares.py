@@ -95,14 +95,14 @@ async def relay(listening: Path, to: Path, scope: trio.CancelScope) -> None:
         try:
             async for data in source:
                 await sink.send_all(data)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass
         await sink.aclose()
 
     async def serve(caller: trio.SocketStream) -> None:
         try:
             signer = await trio.open_unix_socket(to)
-        except (FileNotFoundError, ConnectionRefusedError):  # the node may be up before its signer; it calls again
+        except FileNotFoundError, ConnectionRefusedError:  # the node may be up before its signer; it calls again
             return
         async with signer, trio.open_nursery() as nursery:
             nursery.start_soon(copy, caller, signer)

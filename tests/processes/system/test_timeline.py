@@ -150,5 +150,5 @@ async def take_in(setup: GatewaySetup, patient: PersonKeys, card: ConsentCard, d
                 try:
                     await office.take_in(data, [("ann", patient.did)])
                     return
-                except (Unavailable, Rejected):
+                except Unavailable, Rejected:
                     await trio.sleep(0.5)

@@ -48,7 +48,7 @@ class LyingHolder(KeyHolder):
         capsules = recovery_release.capsules_of(request)
         try:
             sealed = tuple(deed(holder, entry, capsule) for entry, capsule in zip(entries, capsules, strict=True))
-        except (InvalidInput, ProofError):
+        except InvalidInput, ProofError:
             return Code.E_CAPSULE
         self._reached(f"lie of {type(self).__name__}: {deed.__name__.strip('_')}")
         sharing = sharing_of(holder)

@@ -56,7 +56,7 @@ def chain() -> Chain:
 def is_refused(act: Callable[[], object]) -> bool:
     try:
         act()
-    except (ProofError, InvalidInput):
+    except ProofError, InvalidInput:
         return True
     return False
 

@@ -48,7 +48,7 @@ def members(tmp_path):
 def is_refused(act):
     try:
         act()
-    except (ConfigError, InvalidInput):
+    except ConfigError, InvalidInput:
         return True
     return False
 

@@ -127,7 +127,7 @@ def test_silent_visitors_do_not_keep_others_out_for_ever(board):
             try:
                 assert get(ops.port, "/livez")[0] == 200
                 visitors = 0
-            except (ConnectionError, http.client.HTTPException):
+            except ConnectionError, http.client.HTTPException:
                 visitors = THREADS_MAX
 
 

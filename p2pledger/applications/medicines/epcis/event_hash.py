@@ -214,7 +214,7 @@ def _value(text: str) -> str:
     try:
         number = float(text)
         return str(int(number) if number.is_integer() else number)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return canonical(text)
 
 
@@ -223,6 +223,6 @@ def _time(text: str) -> str:
     try:
         moment = datetime.fromisoformat(text).astimezone(UTC)
         moment += timedelta(microseconds=round(moment.microsecond, -3) - moment.microsecond)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return text
     return moment.isoformat(timespec="milliseconds").removesuffix("+00:00") + "Z"

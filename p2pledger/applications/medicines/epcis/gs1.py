@@ -75,7 +75,7 @@ def expiry_ms(date: str) -> int | None:
     try:
         last_day = datetime(year, month, day or monthrange(year, month)[1], tzinfo=UTC)
         return int((last_day + timedelta(days=1)).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -55,7 +55,7 @@ def _is_ndjson(pieces: Iterator[str]) -> bool:
     first_line = "".join(islice(pieces, _HEADER_PIECES)).lstrip().partition("\n")[0].partition("\r")[0]
     try:
         header = json.loads(first_line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return isinstance(header, dict) and "columns" in header and "rows" not in header
 

@@ -45,7 +45,7 @@ def is_legacy_odm_row(row: bytes) -> bool:
         return False
     try:
         _, values = json.loads(row)
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return False
     return isinstance(values, dict) and values.keys() >= _ODM_KEYS
 

@@ -52,7 +52,7 @@ def emergency_summary_reply(released: Released, made_ms: int | None = None) -> H
     """Return an emergency summary as the patient wrote it: usually a FHIR document, and otherwise text."""
     try:
         is_fhir = "resourceType" in json.loads(released.document)
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         is_fhir = False
     reply = document_reply(released, FHIR_JSON if is_fhir else "text/plain; charset=utf-8")
     if made_ms is None:

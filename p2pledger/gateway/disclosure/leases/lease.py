@@ -99,7 +99,7 @@ class Lease:
         """Return whether the patient has named a further visit or author, or that cannot be ruled out."""
         try:
             self.last_chart = chart = await self.last_chart.latest()
-        except (P2PLedgerError, RequestError):
+        except P2PLedgerError, RequestError:
             return True
         return names_more(chart, named)
 

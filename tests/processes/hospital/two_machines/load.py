@@ -39,7 +39,7 @@ class Doctor:
             self._connection.request(method, f"/r4/{target.rpartition('/r4/')[2]}", body, headers)
             response = self._connection.getresponse()
             return response.status, response.headers, response.read().decode()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             self._connection.close()
             raise
 
@@ -109,7 +109,7 @@ def _repeat(name, attempt, pause_s):
         tag, began_s = f"{name}-{number}", time.monotonic()
         try:
             result = attempt(tag)
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             result = SILENCE
         print(json.dumps(asdict(Attempt(tag, began_s, time.monotonic(), result))), flush=True)
         if signal.sigtimedwait([signal.SIGTERM], pause_s):
@@ -122,7 +122,7 @@ def get(url):
     try:
         connection.request("GET", urlsplit(url).path)
         return connection.getresponse().status
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return 0
     finally:
         connection.close()

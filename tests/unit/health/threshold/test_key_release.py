@@ -162,7 +162,7 @@ def test_a_changed_capsule_serves_nobody(keepers: Keepers, capsule: bytes) -> No
         for holder in keepers.holders:
             try:
                 holder.release(spoiled, LABEL, ACCESS, random_of("release"))
-            except (InvalidInput, ProofError):
+            except InvalidInput, ProofError:
                 refusals += 1
         if refusals == 0:  # a byte of what is wrapped, which holders of one-time shares cannot see: the reader does
             with pytest.raises(InvalidInput):

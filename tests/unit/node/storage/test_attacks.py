@@ -39,7 +39,7 @@ from tests.unit.node.storage.test_sign_floor import MINE, OTHER, floor_at, stand
 def is_refused(act: Callable[[], object]) -> bool:
     try:
         act()
-    except (ConfigError, StoreError):
+    except ConfigError, StoreError:
         return True
     return False
 

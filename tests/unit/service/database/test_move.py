@@ -161,7 +161,7 @@ def test_a_move_that_is_killed_at_any_step_loses_nothing_and_can_be_repeated(fol
         for place in (folder, without_url(folder)):
             try:
                 assert cards_in(place) == expected
-            except (ConfigError, UnusableStore):
+            except ConfigError, UnusableStore:
                 continue
             usable.append(place)
             expected |= {b"after kill %d" % number: b""}
