@@ -284,7 +284,7 @@ test-package: $(VENV)/.dev package-tools  ## build the Debian package, install i
 	$(PYTEST) --group package
 
 package-tools:
-	$(APT_INSTALL) mount passwd python3 systemd
+	$(APT_INSTALL) mount passwd systemd
 
 chaos: $(VENV)/.dev  ## real nodes with bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root
 	$(PY) -m p2pledger chaos --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))

@@ -19,7 +19,9 @@ ROOT = Path(__file__).parents[3]
 UNITS = ("p2pledger.service", "p2pledger-signer.service", "p2pledger-vault.service", "p2pledger-adt.service")
 UNITS += ("p2pledger-gateway.service", "p2pledger-portal.service", "p2pledger-provisioning.service", "p2pledger.target")
 UNITS += ("p2pledger-staff.service", "p2pledger-notices.service")
-_AS_INSTALLED = 'mount --rbind "$0/opt" /opt && mount --rbind "$0/var/lib" /var/lib && exec setpriv --clear-groups "$@"'
+_ADD_TO_OPT = 'mount -t overlay -o "lowerdir=$0/opt:/opt" overlay /opt'
+"""The machine's own /opt stays visible, because its Python may be there."""
+_AS_INSTALLED = f'{_ADD_TO_OPT} && mount --rbind "$0/var/lib" /var/lib && exec setpriv --clear-groups "$@"'
 
 
 @pytest.fixture(scope="module")
@@ -46,6 +48,14 @@ def test_the_package_has_the_portal_and_the_native_code(root: Path) -> None:
     assert all(name in licences for name in ("- trio ", "## svelte ", "## curve25519-dalek "))
 
 
+def test_the_package_refuses_a_machine_without_its_python(root: Path) -> None:
+    python = (root / "opt/p2pledger/bin/python").readlink()
+    hidden = f'mount --bind /dev/null {python} && exec "$0" upgrade 0.4.0'
+    command = ["unshare", "--mount", "sh", "-c", hidden, root / "var/lib/dpkg/info/p2pledger.preinst"]
+    refused = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert refused.returncode == 1 and f"p2pledger needs {python}." in refused.stderr
+
+
 def test_systemd_takes_the_units(root: Path) -> None:
     """Without a warning, and `systemctl enable` has them start with the machine."""
     for unit in UNITS:
@@ -60,7 +70,7 @@ def test_systemd_takes_the_units(root: Path) -> None:
         "--mount",
         "sh",
         "-c",
-        'mount --rbind "$0/opt" /opt && exec systemd-analyze verify "$@"',
+        f'{_ADD_TO_OPT} && exec systemd-analyze verify "$@"',
         str(root),
         *units,
     )
@@ -68,7 +78,7 @@ def test_systemd_takes_the_units(root: Path) -> None:
 
 
 def test_the_installed_node_runs_under_its_own_account(root: Path) -> None:
-    """With Debian's Python and nothing of this checkout; it tells systemd when it serves."""
+    """With the system's Python and nothing of this checkout; it tells systemd when it serves."""
     home = root / "var/lib/p2pledger"
     account = home.stat()
     assert account.st_uid and account.st_mode & 0o777 == 0o700
