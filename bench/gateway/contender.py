@@ -38,7 +38,7 @@ async def run(order: dict[str, Any]) -> None:
             async with open_ledger(cluster.founding, cluster.addresses(), wallet.account) as ledger:
                 await hospital.enter(ledger, list(order["charts"]))
                 terms = wallet.organisation, (), ("TREAT",), now_ms - 60_000, now_ms + 86_400_000
-                given = [
+                given: list[Any] = [
                     (
                         name,
                         *consents.grant_consent(person, *terms, kind="organisation", scope=consents.Scope(labels=())),

@@ -71,7 +71,7 @@ def all_executed(height: Height, outcomes: Outcomes, first: int = 0) -> list[Exe
     transactions, codes, events = zip(*outcomes, strict=True)
     hashes = merkle.hash_each(b"", [*map(encode, events)])
     receipts = map(ChainReceipt, repeat(height), count(first), transactions, codes, hashes)
-    return [*map(Executed, receipts, events, strict=False)]
+    return [*map(Executed, receipts, events, strict=True)]
 
 
 def effects_leaves(receipts: Sequence[ChainReceipt], writes: Mapping[bytes, bytes | None]) -> list[bytes]:

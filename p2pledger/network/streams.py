@@ -197,10 +197,7 @@ class FastTlsStream(trio.abc.Stream):
         except ssl.SSLEOFError, ssl.SSLZeroReturnError:
             self._has_ended = True
         except ssl.SSLError as error:
-            if error.reason == "UNEXPECTED_EOF_WHILE_READING":  # OpenSSL 3 under early versions of Python 3.11
-                self._has_ended = True
-            else:
-                self._fail(error)
+            self._fail(error)
         return b"".join(parts)
 
     async def _receive_ciphertext(self) -> None:

@@ -4,23 +4,19 @@ After a failure it records every line that runs, to say which of them only the f
 several times slower, so that shrinking runs out of time, and a `Failure` explains itself better.
 """
 
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from sys import monitoring
 
 _TOOL, _TOOL_NAME = 3, "scrutineer"
-"""How Hypothesis registers with `sys.monitoring`, from Python 3.12 on."""
+"""How Hypothesis registers with `sys.monitoring`."""
 
 
 @contextmanager
 def untraced_by_hypothesis() -> Iterator[None]:
     """Suspend Hypothesis's tracer, if it is active. Debuggers and coverage tools go on."""
     with ExitStack() as resume:
-        tracer, monitoring = sys.gettrace(), getattr(sys, "monitoring", None)
-        if (getattr(tracer, "__module__", None) or "").startswith("hypothesis."):
-            resume.callback(sys.settrace, tracer)
-            sys.settrace(None)
-        if monitoring is not None and monitoring.get_tool(_TOOL) == _TOOL_NAME:
+        if monitoring.get_tool(_TOOL) == _TOOL_NAME:
             resume.callback(monitoring.set_events, _TOOL, monitoring.get_events(_TOOL))
             monitoring.set_events(_TOOL, 0)
         yield

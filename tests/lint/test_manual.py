@@ -260,5 +260,5 @@ def test_the_advice_on_a_missing_library_installs_it():
         commands = [shlex.split(one) for one in re.findall(r"`(.+?)`", how_to_install(extra))]
         assert [one[:4] for one in commands] == [[sys.executable, "-m", "pip", "install"]] * 2
         file = commands[0][-1]
-        pinned = set(re.findall(r"^([\w-]+)==", (ROOT / file).read_text(), re.MULTILINE))
+        pinned = set(re.findall(r"^([\w-]+)(?:\[\w+\])?==", (ROOT / file).read_text(), re.MULTILINE))
         assert {re.match(r"[\w-]+", library)[0] for library in extras[extra]} - pinned <= {"p2pledger"}, extra

@@ -443,7 +443,7 @@ class LabelLookup:
             return _Record(item, key_of(item), item.derived(RecordLinks.of), item.derived(links), own, direct, doubt)
 
         unparsed = [item for item in items if not item.has_derived(links)]
-        return await compute(lambda: [*map(label, items, answers, strict=False)], unparsed)
+        return await compute(lambda: [*map(label, items, answers, strict=True)], unparsed)
 
 
 def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:

@@ -63,7 +63,7 @@ def merged_consents(
         return reply
     older = [older_form.for_version_three(decisions.consents_of(one.pid, state)) for one in reply.identities]
     needs_node = any(one.outage_rule for one in older)
-    identities = tuple(map(_rewritten, reply.identities, older, strict=False))
+    identities = tuple(map(_rewritten, reply.identities, older, strict=True))
     return replace(reply, identities=identities, outage_rule="deny" if needs_node else reply.outage_rule)
 
 

@@ -129,7 +129,7 @@ def adopt(turn: Turn, changes: dict[str, Change]) -> None:
     first, *others = turn.cast.members
     waiting = {one.digest: one.number for one in open_proposals(turn.state)}
     newest = proposals.board_of(turn.state).newest
-    for proposal in map(ContractPropose, changes, changes.values(), strict=False):
+    for proposal in map(ContractPropose, changes, changes.values(), strict=True):
         if proposal.digest not in waiting:
             waiting[proposal.digest] = newest = newest + 1
             turn.send(first, proposal)

@@ -24,8 +24,8 @@ PATIENCE_S = 600
 """The chain keeps its default timers, with which a restored node waits about two minutes for its key share."""
 _PAUSE_S = 10
 """The pause before a command is repeated. Each attempt costs a second of CPU, which slows down what it waits for."""
-_PROGRAM = [Path(one).resolve() for one in (sys.base_prefix, ROOT, sys.prefix)]
-"""The folders that the account p2pledger needs in order to run this checkout."""
+_PROGRAM = {path for one in (sys.base_prefix, ROOT, sys.prefix) for path in (Path(one), Path(one).resolve())}
+"""The folders that the account p2pledger needs in order to run this checkout, also under the names of their links."""
 _PRIVATE = [Path(one) for one in ("/mnt", "/opt", "/run", "/srv", "/tmp")]
 _PATH = "/opt/stand-ins:/opt/p2pledger/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -94,7 +94,7 @@ class Host:
         covered = {one for one in covered if covered.isdisjoint(one.parents)}
         for folder in sorted(covered, key=self._disk.is_relative_to):  # The one that hides our own files is last.
             self.path(folder).mkdir(parents=True, exist_ok=True)
-            for kept in (one for one in _PROGRAM if one.is_relative_to(folder)):
+            for kept in sorted(one for one in _PROGRAM if one.is_relative_to(folder)):
                 self.path(kept).mkdir(parents=True, exist_ok=True)
                 sh("mount", "--rbind", kept, self.path(kept))
             sh("mount", "--rbind", self.path(folder), folder)

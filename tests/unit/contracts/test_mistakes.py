@@ -2,7 +2,6 @@
 
 import ast
 import re
-import sys
 
 import pytest
 
@@ -90,8 +89,8 @@ REFUSED = {
     "print(x)": "`emit`",
     "y = emit(Row(1))": "a statement of its own",
     "y = Table[int, int]()": "at the top level",
-    **({"type T = int": "write the type out"} if sys.version_info >= (3, 12) else {}),
-    **({"y = t'{x}'": "emit a row"} if sys.version_info >= (3, 14) else {}),
+    "type T = int": "write the type out",
+    "y = t'{x}'": "emit a row",
 }
 NODE_NAMES = {name for name, kind in vars(ast).items() if isinstance(kind, type) and issubclass(kind, ast.AST)}
 
