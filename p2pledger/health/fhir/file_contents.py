@@ -38,6 +38,9 @@ _FHIR_ROOT = re.compile(
 )
 _COMMENT = re.compile(rb"<!--.*?(?:-->|\Z)", re.DOTALL)
 _ROOT_BYTES = 64 * 1024
+_NOT_BASE64 = bytes(byte for byte in range(256) if not (bytes([byte]).isalnum() or byte in b"+/-_="))
+_FROM_URL_SAFE = bytes.maketrans(b"-_", b"+/")
+_PADDING = re.compile(rb"=+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,10 +166,22 @@ def _in_resource(resource: object) -> Iterator[Findings]:
 
 def decoded(data: str) -> bytes:
     """Decode base64 as leniently as readers do, so that a flaw in it cannot hide a document from `examine`."""
+    text = data.encode("ascii", "ignore").translate(_FROM_URL_SAFE, _NOT_BASE64)
     try:
-        return binascii.a2b_base64(data.encode("ascii", "ignore").replace(b"-", b"+").replace(b"_", b"/") + b"==")
+        return binascii.a2b_base64(_before_padding(text).replace(b"=", b"") + b"==")
     except binascii.Error:
         return b""
+
+
+def _before_padding(text: bytes) -> bytes:
+    """Cut base64 at the first padding that completes a group of four. Python 3.11 stopped there, but 3.14 reads on."""
+    strays = 0
+    for padding in _PADDING.finditer(text):
+        digits = (padding.start() - strays) % 4
+        if digits >= 2 and digits + len(padding[0]) >= 4:
+            return text[: padding.start()]
+        strays += len(padding[0])
+    return text
 
 
 def _stated(binary: Mapping[str, Any]) -> Findings:
