@@ -53,6 +53,7 @@ def parse_xml(chunks: Iterable[bytes], reader: XmlReader, *, is_whole: bool = Tr
     """Pass a file's elements and text to a reader. Raises InvalidInput."""
     handlers = XmlHandlers(reader.start, reader.text, reader.end, _refuse_doctype)
     parser, fed = create_parser(handlers, SEPARATOR, "utf-8"), 0
+    parser.SetReparseDeferralEnabled(False)  # Otherwise expat lags behind, and a tag seems up to twice as long.
     try:
         for text in _decoded(chunks):
             # Senders often put a line break before the XML declaration, which is an error in XML.

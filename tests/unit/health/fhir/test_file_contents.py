@@ -144,3 +144,20 @@ def test_a_portrait_is_not_an_unexamined_file():
 )
 def test_a_time_becomes_a_fhir_date(value, date):
     assert read_cda([cda().replace(b"20220305101500+0100", value.encode())]).date == date
+
+
+@pytest.mark.parametrize("spaces", [0, 1, 2])
+@pytest.mark.parametrize("rest", ["Q", "QQ", "QUI", "QUJD", "\r\nQQ=="])
+def test_characters_after_the_padding_of_base64_do_not_hide_a_document(spaces, rest):
+    document = cda(HIV_TEST) + b" " * spaces
+    resource = letter(document + b" " * (len(document) % 3 == 0))
+    labels = labels_of(resource)
+    resource["content"][0]["attachment"]["data"] += rest
+    assert labels_of(resource) == labels != labels_of(letter(SCAN))
+
+
+def test_a_tag_below_the_size_limit_is_read_however_the_file_is_cut():
+    tag = f'<value a="{"a" * 4_150_000}"/>'
+    document = cda(tag * 2 + " " * 4_200_000)
+    for size in (1 << 18, 1 << 20):
+        assert examine(document[at : at + size] for at in range(0, len(document), size)).problem == ""
