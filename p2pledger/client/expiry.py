@@ -15,6 +15,7 @@ from cryptography import x509
 from p2pledger.client.doctor import DoctorFinding
 from p2pledger.client.times import day
 from p2pledger.moved import names_of
+from p2pledger.network.authorities import verifying_context
 from p2pledger.primitives.durations import DAY_MS
 
 WRONG_DAYS, NOTE_DAYS = 7, 21
@@ -81,7 +82,7 @@ def _served(url: str) -> x509.Certificate:
         raise ValueError(url)
     with (
         socket.create_connection((parts.hostname, parts.port or 443), _CONNECT_S) as plain,
-        ssl.create_default_context().wrap_socket(plain, server_hostname=parts.hostname) as secured,
+        verifying_context().wrap_socket(plain, server_hostname=parts.hostname) as secured,
     ):
         return x509.load_der_x509_certificate(secured.getpeercert(binary_form=True) or b"")
 

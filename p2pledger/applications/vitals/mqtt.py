@@ -23,6 +23,7 @@ from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from p2pledger.client.plurals import counted
+from p2pledger.network.authorities import verifying_context
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 FORM = "mqtt[s]://[USER@]HOST[:PORT]/TOPIC"
@@ -75,7 +76,7 @@ def broker_at(url: str, password: str | None = None, authority: Path | None = No
     if authority is not None and parts.scheme != "mqtts":
         raise InvalidInput("--mqtt-ca needs an address that begins with mqtts://")
     try:
-        tls = ssl.create_default_context(cafile=authority) if parts.scheme == "mqtts" else None
+        tls = verifying_context(authority) if parts.scheme == "mqtts" else None
     except OSError as error:
         raise ConfigError(f"{authority} is not a certificate in PEM format: {error}") from error
     user = unquote(parts.username) if parts.username else None

@@ -18,6 +18,7 @@ import trio
 
 from p2pledger.home.config import Address
 from p2pledger.moved import names_of
+from p2pledger.network.authorities import verifying_context
 from p2pledger.primitives.errors import ConfigError, Unavailable
 
 Security = Literal["starttls", "tls", "none"]
@@ -141,7 +142,7 @@ class MailServer:
         return smtplib.SMTP(host, port, self._domain, timeout=REPLY_TIMEOUT_S)
 
     def _tls(self) -> ssl.SSLContext:
-        return ssl.create_default_context(cafile=self.authorities)
+        return verifying_context(self.authorities)
 
     @property
     def _domain(self) -> str:

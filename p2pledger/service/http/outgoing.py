@@ -21,6 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from p2pledger.client.expiry import NOTE_DAYS
 from p2pledger.home.config import read_toml
+from p2pledger.network.authorities import verifying_context
 from p2pledger.network.outgoing_settings import OutgoingSection
 from p2pledger.primitives.errors import ConfigError
 
@@ -229,7 +230,7 @@ def _certificate(settings: OutgoingSection, folder: Path) -> ClientCertificate:
 
 def _trust(settings: OutgoingSection, folder: Path) -> ssl.SSLContext:
     """Return new TLS settings that trust this machine's certificate authorities, and those in the settings."""
-    tls = ssl.create_default_context()
+    tls = verifying_context()
     if settings.authorities:
         path = folder / settings.authorities
         try:
@@ -241,7 +242,7 @@ def _trust(settings: OutgoingSection, folder: Path) -> ssl.SSLContext:
 
 @cache
 def _system_trust() -> ssl.SSLContext:
-    return ssl.create_default_context()
+    return verifying_context()
 
 
 def _read(path: Path, setting: str) -> bytes:
