@@ -139,6 +139,11 @@ def _flatten(part: _Part) -> Iterator[_Part]:
 def _definition(node: ast.stmt, rows: Container[str]) -> list[_Part]:
     """Translate a statement at the top level. `rows` has the names of the file's classes, which hide built-in names."""
     match node:
+        # Later Pythons put these into further fields, which the patterns below would silently drop.
+        case ast.FunctionDef(type_params=[parameter, *_]) | ast.ClassDef(type_params=[parameter, *_]):
+            raise _Unsupported(parameter, "there are no type parameters; write the type out")
+        case ast.ImportFrom() if getattr(node, "is_lazy", False):
+            raise _Unsupported(node, "there are no lazy imports; leave out `lazy`")
         case ast.ImportFrom("typing" | "p2pledger.contracts", names, 0) if not any(one.asname for one in names):
             return []
         case ast.Expr(ast.Constant(str(text))):

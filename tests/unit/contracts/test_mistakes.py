@@ -115,6 +115,13 @@ def test_every_statement_is_explained_at_the_top_level_too():
             refusal(HEAD + statement.replace("\n    ", "\n"))
 
 
+@pytest.mark.parametrize(
+    "definition", ["def g[T]() -> None: return", "class Pair[T](NamedTuple): a: int", "lazy from typing import Final"]
+)
+def test_a_definition_that_python_3_11_could_not_parse_is_refused_by_every_python(definition):
+    assert refusal(f"{HEAD}{definition}\n").startswith("contract:3:")
+
+
 def test_the_cases_cover_every_kind_of_statement_expression_and_operator():
     bases = (ast.stmt, ast.expr, ast.operator, ast.unaryop, ast.cmpop, ast.boolop)
     kinds = {kind for base in bases for kind in base.__subclasses__()}
