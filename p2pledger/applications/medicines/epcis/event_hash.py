@@ -11,7 +11,7 @@ server, and carries prefixes over from one document to the next.
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, timedelta
 from hashlib import sha256
 from typing import Any, NamedTuple, TypeAlias
 
@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from p2pledger.applications.medicines.epcis.context import prefixes_of
 from p2pledger.applications.medicines.epcis.documents import fields_of
-from p2pledger.applications.medicines.epcis.events import Event
+from p2pledger.applications.medicines.epcis.events import Event, parse_time
 from p2pledger.applications.medicines.epcis.identifiers import canonical
 from p2pledger.applications.medicines.epcis.vocabulary import (
     ALARMS,
@@ -221,7 +221,7 @@ def _value(text: str) -> str:
 def _time(text: str) -> str:
     """Return a time in UTC, rounded to the millisecond."""
     try:
-        moment = datetime.fromisoformat(text).astimezone(UTC)
+        moment = parse_time(text).astimezone(UTC)
         moment += timedelta(microseconds=round(moment.microsecond, -3) - moment.microsecond)
     except ValueError, OverflowError:
         return text

@@ -4,6 +4,7 @@ Fields have the standard's names. A company's extension fields are in `own`. The
 and are written out again unchanged.
 """
 
+import re
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Annotated, Any, Literal, TypeAlias, get_args
@@ -21,8 +22,21 @@ from p2pledger.applications.medicines.epcis.vocabulary import (
 
 _URI = r"[A-Za-z][A-Za-z0-9+.-]*:\S+"
 _TIME = r"[0-9]{4}-[0-9][0-9]-[0-9][0-9]T[0-9][0-9]:[0-9][0-9]:[0-9][0-9](?:\.[0-9]+)?(?:Z|[+-][0-9][0-9]:[0-9][0-9])"
+_LONG_MINUTES = re.compile(r"([+-])([0-9][0-9]):([6-9][0-9])\Z")
 FORMS: dict[str, str] = {}
 """A readable description of each field pattern in this module, for error messages."""
+
+
+def parse_time(text: str) -> datetime:
+    """Parse a time of EPCIS alike in every version of Python, since event IDs depend on it. Raises ValueError.
+
+    Unlike the releases on Python 3.11, Python 3.14 accepts the hour 24, and 3.15 refuses an offset such as +01:60.
+    """
+    if text[10:13] in ("T24", " 24"):
+        raise ValueError("hour must be in 0..23")
+    if found := _LONG_MINUTES.search(text):
+        text = f"{text[: found.start()]}{found[1]}{int(found[2]) + 1:02}:{int(found[3]) - 60:02}"
+    return datetime.fromisoformat(text)
 
 
 def _form(pattern: str, words: str) -> Meta:
@@ -106,7 +120,7 @@ class ErrorDeclaration(_Extended, frozen=True, kw_only=True):
     corrective_event_ids: tuple[Uri, ...] = field(name="correctiveEventIDs", default=())
 
     def __post_init__(self) -> None:
-        datetime.fromisoformat(self.declaration_time)  # the pattern allows a 31st of February
+        parse_time(self.declaration_time)  # the pattern allows a 31st of February
 
 
 class _Event(_Extended, frozen=True, kw_only=True, tag_field="type"):
@@ -221,7 +235,7 @@ FIELD_NAMES = frozenset(
 
 def when(event: Event) -> datetime:
     """Return the time of an event."""
-    return datetime.fromisoformat(event.event_time)
+    return parse_time(event.event_time)
 
 
 def named_in(event: Event) -> Iterable[str]:

@@ -13,6 +13,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any, TypeAlias
 
+from p2pledger.applications.medicines.epcis.events import parse_time
 from p2pledger.applications.medicines.epcis.identifiers import CANONICAL, canonical, check_digit
 from p2pledger.applications.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS
 from p2pledger.primitives.errors import InvalidInput
@@ -94,7 +95,7 @@ class EventQuery:
 
     def rank(self, event: Fields) -> int:
         """Return an event's sort key. Lower values come first."""
-        time_us = round(1e6 * datetime.fromisoformat(event.get(self.order_by, event["eventTime"])).timestamp())
+        time_us = round(1e6 * parse_time(event.get(self.order_by, event["eventTime"])).timestamp())
         return -time_us if self.is_descending else time_us
 
 
@@ -142,7 +143,7 @@ def _test(name: str, values: Sequence[str]) -> _Test:
         return lambda event: any(map(wanted.fullmatch, values_of(name, event)))
     if how in _COMPARISONS and what in _TIMES:
         compare, bound = _COMPARISONS[how], _time(name, "|".join(values))
-        return lambda event: any(compare(datetime.fromisoformat(one), bound) for one in _at(event, _TIMES[what]))
+        return lambda event: any(compare(parse_time(one), bound) for one in _at(event, _TIMES[what]))
     if name == "EXISTS_errorDeclaration":
         is_wanted = _choice(name, values, ("true", "false")) == "true"
         return lambda event: not is_wanted or "errorDeclaration" in event
@@ -182,6 +183,6 @@ def _choice(name: str, values: Sequence[str], choices: tuple[str, ...]) -> str:
 
 def _time(name: str, text: str) -> datetime:
     with suppress(ValueError):
-        if (time := datetime.fromisoformat(text)).tzinfo is not None:
+        if (time := parse_time(text)).tzinfo is not None:
             return time
     raise InvalidInput(f"{name} must be one time with a zone, like 2026-01-31T08:00:00Z; in a URL, write + as %2B")

@@ -64,6 +64,7 @@ def test_one_prefix_may_stand_for_two_things() -> None:
         ({"disposition": "in_transport"}, "event 2, disposition is 'in_transport', and must be a disposition"),
         ({"eventTime": "yesterday"}, "event 2, eventTime is 'yesterday', and must be a time with its zone"),
         ({"eventTime": "2026-02-30T08:00:00Z"}, "event 2, eventTime is '2026-02-30T08:00:00Z': day "),
+        ({"eventTime": "2026-02-28T24:00:00Z"}, "event 2, eventTime is '2026-02-28T24:00:00Z': hour "),
         ({"epcList": []}, "event 2: epcList or quantityList is missing"),
         ({"epcList": ["S-1"]}, "event 2, epcList 1 is 'S-1', and must be a URI"),
         ({"quantityList": [{"epcClass": "urn:a:b", "quantity": "ten"}]}, "quantityList 1, quantity must be a number, "),

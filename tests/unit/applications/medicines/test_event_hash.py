@@ -63,3 +63,14 @@ def test_events_get_their_ids() -> None:
 def test_a_time_is_rounded_into_the_next_second() -> None:
     (read,) = read_document(document(MADE | {"eventTime": "2026-12-31T23:59:59.9996Z"}))
     assert "eventTime=2027-01-01T00:00:00.000Z" in pre_hash(read)
+
+
+@pytest.mark.parametrize(
+    ("written", "hashed"),
+    [("2026-03-01T24:00:00Z", "2026-03-01T24:00:00Z"), ("2026-03-01T08:00:00+01:60", "2026-03-01T06:00:00.000Z")],
+)
+def test_an_odd_time_is_hashed_as_release_0_4_0_hashed_it(written: str, hashed: str) -> None:
+    """Python's own parser reads these times differently from one version to the next."""
+    sensor = {"sensorMetadata": {"time": written}, "sensorReport": [{"type": "Temperature", "value": 5}]}
+    (read,) = read_document(document({**COOLED, "sensorElementList": [sensor]}))
+    assert f"sensorMetadatatime={hashed}" in pre_hash(read)
