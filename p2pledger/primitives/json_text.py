@@ -17,6 +17,8 @@ from p2pledger.primitives.errors import InvalidInput
 SURROGATE_ESCAPE = re.compile(r"\\u[dD][89a-fA-F]")
 """Matches a JSON escape of a UTF-16 surrogate. `is_unicode` then checks whether the surrogate is unpaired."""
 _ELEMENT = re.compile(r"[a-z][A-Za-z]{0,39}")
+_DEPTH_MAX = 1_000
+"""Python 3.11's parser stopped just below this depth. Later ones go as deep as the thread's stack allows."""
 T = TypeVar("T")
 
 
@@ -28,6 +30,8 @@ def read_json(text: str, what: str) -> Any:
         )
     except (ValueError, RecursionError) as error:
         raise InvalidInput(f"not {what}: {error}") from error
+    if _is_too_deep(value):
+        raise InvalidInput(f"not {what}: it is nested more than {_DEPTH_MAX:,} levels deep")
     if SURROGATE_ESCAPE.search(text) and not is_unicode(value):
         raise InvalidInput(f"not {what}: it contains an unpaired Unicode surrogate escape")
     return value
@@ -42,6 +46,15 @@ def read_members(kind: type[T], data: bytes | msgspec.Raw, what: str) -> T:
         return msgspec.json.decode(data, type=prepared(kind))
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidInput(f"not {what}: {error}") from error
+
+
+def _is_too_deep(value: Any) -> bool:
+    level = [value] if isinstance(value, dict | list) else []
+    for _ in range(_DEPTH_MAX):
+        inside = (inner for one in level for inner in (one.values() if isinstance(one, dict) else one))
+        if not (level := [inner for inner in inside if isinstance(inner, (dict, list))]):
+            return False
+    return True
 
 
 def _whole(digits: str) -> int:

@@ -14,6 +14,7 @@ from p2pledger.primitives.json_text import read_json
         ('{"a": NaN}', "not a card: NaN is not a JSON number"),
         ('{"a": "\\ud800"}', "not a card: it contains an unpaired Unicode surrogate escape"),
         ("[" * 100_000, "not a card: "),
+        pytest.param('[{"a":' * 500 + "[]" + "}]" * 500, "not a card: it is nested more than 1,000 levels", id="deep"),
         ("{} {}", "not a card: Extra data"),
         ("", "not a card: "),
     ],
