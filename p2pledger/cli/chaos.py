@@ -12,6 +12,7 @@ import click
 
 from p2pledger.cli.common.exit_statuses import INTERRUPTED
 from p2pledger.cli.common.output import say
+from p2pledger.home.paths import exists
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 
@@ -67,7 +68,7 @@ def chaos(workload: str, seed: int | None, minutes: float, validators: int, fold
     if not isolation.is_isolated():
         if workload:
             load_workload(workload)
-        if folder is not None and folder.exists():
+        if folder is not None and exists(folder):
             raise InvalidInput(f"{folder} already exists; choose a new folder")
         isolation.check_requirements()
         options = [f"--workload={workload}", f"--seed={seed}", f"--minutes={minutes}", f"--validators={validators}"]

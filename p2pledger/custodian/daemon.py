@@ -56,6 +56,7 @@ from p2pledger.home.address_book import read_address_book
 from p2pledger.home.config import UNLISTED, Address, Config
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.paths import is_dir
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.home.disk_space import has_room
 from p2pledger.primitives.codec import decode
@@ -582,7 +583,7 @@ def committed_roots(home: Home, most: int | None = None, custodian: bytes | None
     `custodian` selects another organisation's batches. Those that the operator has accepted as lost are left out.
     """
     custodian = custodian or home.card.organisation
-    if not home.state.is_dir():
+    if not is_dir(home.state):
         return None
     require_readable_state(home)
     lost = accepted_as_lost(home)
@@ -598,7 +599,7 @@ def committed_roots(home: Home, most: int | None = None, custodian: bytes | None
 
 async def require_fresh_state(ledger: LedgerClient, home: Home) -> None:
     """Raise Stale unless the home's state store, which `committed_roots` reads, has every transaction so far."""
-    await (wait_for_fresh_state(ledger, home) if home.state.is_dir() else fresh_checkpoint(ledger))
+    await (wait_for_fresh_state(ledger, home) if is_dir(home.state) else fresh_checkpoint(ledger))
 
 
 def _replace(path: Path, document: Mapping[str, int]) -> None:

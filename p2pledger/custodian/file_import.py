@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from p2pledger.home.files import sync_folder
+from p2pledger.home.paths import glob, is_dir
 from p2pledger.primitives.errors import StoreError
 from p2pledger.service.database.rows import Rows
 from p2pledger.service.database.store import Store
@@ -22,9 +23,9 @@ def import_files(folder: Path, pattern: str, store: Store, keep: Callable[[Rows,
 
     Blocks, and raises StoreError. Several processes may do this at once.
     """
-    if not folder.is_dir():
+    if not is_dir(folder):
         return
-    paths = [path for path in sorted(folder.glob("*")) if re.fullmatch(pattern, path.name)]
+    paths = [path for path in sorted(glob(folder, "*")) if re.fullmatch(pattern, path.name)]
     for start in range(0, len(paths), _FILES_AT_ONCE):
         portion = paths[start : start + _FILES_AT_ONCE]
         files = {path.name: data for path in portion if (data := read_old(path)) is not None}

@@ -11,6 +11,7 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.two_machines import machines
 from p2pledger.custodian.wallet_recovery.guardian_copies import GuardianCopies
 from p2pledger.home.home import Home
+from p2pledger.home.paths import glob
 from p2pledger.records.withheld import WithheldFile
 from p2pledger.service.database import change_log
 
@@ -27,5 +28,5 @@ def import_old_files(home: Home, tables: Tables) -> None:
         machines.forget_place(tables)
         with tables.transaction() as rows:
             change_log.discard(rows)
-    elif any(len(path.name) == 32 for path in layout.vault_backups.glob("*")):
+    elif any(len(path.name) == 32 for path in glob(layout.vault_backups, "*")):
         machines.add_backup_keeper(tables)

@@ -11,6 +11,7 @@ from typing import TypeVar
 import msgspec
 
 from p2pledger.home.files import read_bounded
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.service.database.rows import Rows
 
@@ -40,7 +41,7 @@ def remove_imported(*paths: Path) -> None:
     """Remove files and folders, if they exist. Raises StoreError."""
     for path in paths:
         try:
-            shutil.rmtree(path) if path.is_dir() else path.unlink()
+            shutil.rmtree(path) if is_dir(path) else path.unlink()
         except FileNotFoundError:
             continue
         except OSError as error:

@@ -27,6 +27,7 @@ from p2pledger.gateway.people.enrolment import RECORD_EVERY_S
 from p2pledger.gateway.people.naming import ANNOUNCE_EVERY_S
 from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.gateway.workers import Workers
+from p2pledger.home.paths import exists
 from p2pledger.moved import names_of
 from p2pledger.network.tracing import start_tracing
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
@@ -183,7 +184,7 @@ def public_port(folder: Path, settings: GatewayConfig) -> ServerConfig:
 
 def _locate(folder: Path, name: str) -> str:
     """Find a file in the gateway's folder, or else in the working directory, where earlier releases looked."""
-    return name if Path(name).exists() and not (folder / name).exists() else str(folder / name)
+    return name if exists(Path(name)) and not exists(folder / name) else str(folder / name)
 
 
 __getattr__ = names_of(__name__)

@@ -4,6 +4,8 @@ import mmap
 import os
 from pathlib import Path
 
+from p2pledger.home.paths import exists
+
 _STORES = 4
 """How many stores a node has mapped at once."""
 
@@ -13,7 +15,7 @@ def address_space(folder: Path, least: int) -> int:
 
     If the kernel does not grant that much address space, return what it does grant, but at least `least`.
     """
-    while not folder.exists():
+    while not exists(folder):
         folder = folder.parent
     disk = os.statvfs(folder)
     size = 2 * disk.f_blocks * disk.f_frsize

@@ -28,6 +28,7 @@ from p2pledger.home.hospital_settings import (
     ScimSection,
     StaffSection,
 )
+from p2pledger.home.paths import exists
 from p2pledger.home.store_settings import StoreSection
 from p2pledger.network.outgoing_settings import OutgoingSection
 from p2pledger.primitives import limits
@@ -583,7 +584,7 @@ def load_config(path: Path, environ: Mapping[str, str], flags: Mapping[str, Any]
 def _vault_defaults(path: Path) -> dict[str, Any]:
     defaults = _read(path)
     _convert({"vault": defaults}, str(path))
-    return {"auto_erase": path.with_name(AUTO_ERASE).exists(), "own_keys": path.with_name(OWN_KEYS).exists()} | defaults
+    return {"auto_erase": exists(path.with_name(AUTO_ERASE)), "own_keys": exists(path.with_name(OWN_KEYS))} | defaults
 
 
 def _read(path: Path) -> dict[str, Any]:

@@ -10,6 +10,7 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.text import text_of
 
@@ -26,7 +27,7 @@ def write_failure(error: OSError) -> str:
 
 def make_folder(path: Path, mode: int = 0o700) -> None:
     """Create a folder and its parents durably, unless it exists. Raises OSError."""
-    if path.is_dir():
+    if is_dir(path):
         return
     make_folder(path.parent, 0o777)
     path.mkdir(mode=mode, exist_ok=True)
@@ -52,7 +53,7 @@ def make_private_folder(path: Path) -> None:
 def check_data_folder(path: Path) -> None:
     """Raise ConfigError unless a node could keep its stores in `path`. Changes nothing."""
     folder = path if os.path.lexists(path) else path.parent
-    if not folder.is_dir():
+    if not is_dir(folder):
         state = "is not a folder" if os.path.lexists(folder) else "is missing"
         raise ConfigError(f"node.data = {str(path)!r}: {folder} {state}; is its volume mounted?")
     if not os.access(folder, os.W_OK | os.X_OK):

@@ -48,6 +48,7 @@ from p2pledger.home.files import (
 )
 from p2pledger.home.founding_files import card_from_json
 from p2pledger.home.layout import ORGANISATION_KEY_NAMES, Layout
+from p2pledger.home.paths import exists, is_dir
 from p2pledger.network.certificates import CERTIFICATE_BYTES_MAX, check_certificate
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import BoxKey, Ed25519Signer, SigningKey
@@ -309,7 +310,7 @@ def home_path(flag: str | None, environ: Mapping[str, str]) -> Path:
 
 def existing_home(root: Path) -> Path:
     """Check that the home directory `root` exists, and return it. Raises ConfigError if it is not a directory."""
-    if not root.is_dir():
+    if not is_dir(root):
         raise ConfigError(
             f"there is no member's home at {root}; name yours with --home DIR, or create one with 'p2pledger node init'"
         )
@@ -335,7 +336,7 @@ def _keys_without_node(layout: Layout) -> NodeKeys:
 
 def _consensus_key(layout: Layout, signer: SignerSection) -> Ed25519Signer:
     path = layout.key("consensus")
-    if layout.ended.exists():  # a former validator signs nothing, so any key will do
+    if exists(layout.ended):  # a former validator signs nothing, so any key will do
         return SigningKey(secrets.token_bytes(32))
     if not (signer.at or signer.module):
         return SigningKey(load_seed(path))
@@ -450,7 +451,7 @@ def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, foun
             "together"
         )
     held: list[tuple[str, bytes, bytes]] = []
-    if not layout.ended.exists() and not isinstance(keys.consensus, RemoteConsensusKey):
+    if not exists(layout.ended) and not isinstance(keys.consensus, RemoteConsensusKey):
         held.append(("consensus", card.validator, keys.consensus.public))
     if own is not None:
         held += [("account", card.account, own.account.public), ("box", card.box, own.box.public)]
@@ -476,7 +477,7 @@ def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, foun
 
 def _later_card(layout: Layout, founding: VerifiedGenesis) -> tuple[Card, ...]:
     """Return card.json if this home joined after the founding or has changed its consensus key, else nothing."""
-    if not layout.joins.exists() or read_text(layout.joins).strip() != founding.chain.hex():
+    if not exists(layout.joins) or read_text(layout.joins).strip() != founding.chain.hex():
         return ()
     return (card_from_json(read_text(layout.card), str(layout.card)).card,)
 

@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from pathlib import Path
 
+from p2pledger.home.paths import exists
+
 FOUNDING = "founding-account"
 """The name of the original account key, which is on the member card. The node still needs this key after 'keys rotate'
 has replaced the key named "account".
@@ -51,7 +53,7 @@ class Layout:
     @property
     def account_present(self) -> Path:
         """The key that currently signs for the organisation: `account_now` if it exists, else the original."""
-        return self.account_now if self.account_now.exists() else self.key("account")
+        return self.account_now if exists(self.account_now) else self.key("account")
 
     @property
     def account_next(self) -> Path:

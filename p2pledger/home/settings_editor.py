@@ -11,6 +11,7 @@ from typing import Any
 
 from p2pledger.home.config import CONFIG_BYTES_MAX, read_toml
 from p2pledger.home.files import read_bounded, replace_file
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.text import text_of
 
@@ -50,7 +51,7 @@ def with_setting(text: str, path: Sequence[str], value: Any, source: str) -> str
 
 def store_setting(file: Path, path: Sequence[str], value: Any) -> None:
     """Set one value in a settings file durably, and read it back. Raises ConfigError or StoreError."""
-    data = read_bounded(file, CONFIG_BYTES_MAX) if file.exists() else b""
+    data = read_bounded(file, CONFIG_BYTES_MAX) if exists(file) else b""
     edited = with_setting(text_of(data, str(file), CONFIG_BYTES_MAX), path, value, str(file)).encode()
     _replace_contents(file, edited)
     if read_bounded(file, CONFIG_BYTES_MAX) != edited:
@@ -82,7 +83,7 @@ def _value(value: object) -> str:
 def _replace_contents(file: Path, data: bytes) -> None:
     """Replace a file atomically, keeping any link to it, its mode and its owner. The node may run as another user."""
     target = file.resolve()
-    before = target.stat() if target.exists() else None
+    before = target.stat() if exists(target) else None
     replace_file(target, data)
     if before is not None:
         target.chmod(stat.S_IMODE(before.st_mode))

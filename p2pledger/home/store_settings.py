@@ -9,6 +9,7 @@ from urllib.parse import unquote
 import msgspec
 from msgspec import Meta
 
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import ConfigError
 
 _PASSWORD = re.compile(r"://[^@]*:[^@]*@|password\s*=", re.IGNORECASE)
@@ -102,7 +103,7 @@ class Location:
 
     def exists(self) -> bool:
         """Return whether there can be anything to read. Opening a store would create its file."""
-        return self.server is not None or self.file.exists()
+        return self.server is not None or exists(self.file)
 
     def kind(self, table: str) -> str:
         """Return what the database's `kind` columns hold for one of this store's tables or queues."""

@@ -15,6 +15,7 @@ from msgspec import structs
 from p2pledger.home.config import Address, Config
 from p2pledger.home.home import Home
 from p2pledger.home.hospital_settings import PartnerSection
+from p2pledger.home.paths import exists
 from p2pledger.network.outgoing_settings import OutgoingSection
 from p2pledger.portal.options import PortalOptions, StaffOptions
 from p2pledger.primitives.errors import ConfigError, InvalidInput
@@ -30,7 +31,7 @@ def gateway_folder(home: Home) -> Path:
 
 def own_gateway(home: Home) -> Path | None:
     """Return the folder of the gateway in [gateway], if it is on this machine."""
-    return gateway_folder(home) if home.config.gateway and (gateway_folder(home) / "gateway.toml").exists() else None
+    return gateway_folder(home) if home.config.gateway and exists(gateway_folder(home) / "gateway.toml") else None
 
 
 def portal_folder(home: Home) -> Path:

@@ -19,6 +19,7 @@ from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys, create_secre
 from p2pledger.home.config import read_toml
 from p2pledger.home.files import replace_file
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists, glob
 from p2pledger.home.settings_editor import toml_text
 from p2pledger.hospital import derived
 from p2pledger.portal.options import PORTAL_FILE, PortalOptions
@@ -35,7 +36,7 @@ def write_gateway_folder(home: Home) -> bool:
     """Create or update the gateway's folder. Return whether anything has changed. Raises ConfigError or OSError."""
     folder, settings = derived.gateway_folder(home), derived.gateway_settings(home)
     _require_no_edits(folder / FILE, settings)
-    is_new = not (folder / gateway_files.STAFF).exists()
+    is_new = not exists(folder / gateway_files.STAFF)
     if is_new and (known := [name for name in home.config.vault.gateways if name.startswith("fhir")]):
         raise ConfigError(
             f"vault.gateways.{known[0]} shows that this hospital has a gateway, but {folder} lacks its "
@@ -59,11 +60,11 @@ def write_portal_folder(home: Home) -> bool:
     """Create or update the portal's folder. Everybody may read it, because the portal runs as another user."""
     folder, settings = derived.portal_folder(home), msgspec.to_builtins(derived.portal_options(home))
     _require_no_edits(folder / PORTAL_FILE, settings)
-    if not folder.exists():
+    if not exists(folder):
         folder.mkdir(parents=True)
         folder.chmod(0o755)
     has_changed = _copy_genesis(home, folder, 0o644)
-    if (book := home.layout.address_book).exists():  # With it, the portal can start while our node is down.
+    if exists(book := home.layout.address_book):  # With it, the portal can start while our node is down.
         _update(folder / book.name, book.read_bytes(), 0o644)
     return _update(folder / PORTAL_FILE, _generated(settings), 0o644) or has_changed
 
@@ -72,7 +73,7 @@ def remove_unused(home: Home) -> list[Path]:
     """Delete the generated settings of a service whose section is gone, so that its unit no longer starts it."""
     unused = [file for file, settings in _files(home) if settings is None and _is_generated(file)]
     for file in unused:
-        for one in (file, *file.parent.glob(register.PATTERN)):
+        for one in (file, *glob(file.parent, register.PATTERN)):
             one.unlink()
     return unused
 
@@ -80,7 +81,7 @@ def remove_unused(home: Home) -> list[Path]:
 def disagreements(home: Home) -> Iterator[tuple[str, str]]:
     """Yield a reason and a remedy for each folder here that disagrees with config.toml. Raises ConfigError."""
     for file, settings in _files(home):
-        if not file.exists():  # The service may run on another machine. `doctor` tries it there.
+        if not exists(file):  # The service may run on another machine. `doctor` tries it there.
             continue
         if settings is not None:
             if names := _differing(file, settings):
@@ -95,7 +96,7 @@ def disagreements(home: Home) -> Iterator[tuple[str, str]]:
 def differing_rules(home: Home) -> Iterator[tuple[str, str]]:
     """Yield a reason and a remedy if the gateway's folder has other label tables or role limits than the home."""
     folder = derived.gateway_folder(home)
-    if not (folder / FILE).exists():
+    if not exists(folder / FILE):
         return
     config = validate_config(read_settings(folder / FILE), str(folder / FILE))
     try:
@@ -147,7 +148,7 @@ def _differing(file: Path, settings: dict[str, Any]) -> str:
 
 
 def _require_no_edits(file: Path, settings: dict[str, Any]) -> None:
-    if file.exists() and not _is_generated(file) and (names := _differing(file, settings)):
+    if exists(file) and not _is_generated(file) and (names := _differing(file, settings)):
         raise ConfigError(f"{file} was edited by hand, and differs from config.toml in {names}; {_merge(file)}")
 
 
@@ -169,7 +170,7 @@ def _first_line(body: bytes) -> bytes:
 
 
 def _is_generated(file: Path) -> bool:
-    first, _, body = (_read(file) if file.exists() else b"").partition(b"\n")
+    first, _, body = (_read(file) if exists(file) else b"").partition(b"\n")
     return first == _first_line(body)
 
 
@@ -181,7 +182,7 @@ def _read(file: Path) -> bytes:
 
 
 def _update(file: Path, data: bytes, mode: int) -> bool:
-    has_changed = not file.exists() or file.read_bytes() != data
+    has_changed = not exists(file) or file.read_bytes() != data
     if has_changed:
         replace_file(file, data)
     file.chmod(mode)

@@ -6,6 +6,7 @@ from p2pledger.chain.genesis import Card
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.home.files import create_private, replace_file
 from p2pledger.home.layout import FOUNDING, Layout
+from p2pledger.home.paths import exists
 from p2pledger.hospital.key_rotation import pass_on_key
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import InvalidInput
@@ -27,7 +28,7 @@ def restore_key(connection: Connector, layout: Layout, card: Card, name: str, se
     public = BoxKey(seed).public if name == "box" else SigningKey(seed).public
     path = layout.key("account" if name == FOUNDING else name)
     if public != expected:
-        if name != "account" or not path.exists() or not _is_current_account(connection, card, SigningKey(seed)):
+        if name != "account" or not exists(path) or not _is_current_account(connection, card, SigningKey(seed)):
             raise InvalidInput(
                 f"these words belong to key {public.hex()}, but the {name} key on the member card is {expected.hex()}"
             )

@@ -6,6 +6,7 @@ from p2pledger.custodian.two_machines.account_key import publish_key
 from p2pledger.health.identity.membership import OrganisationKeyRotate
 from p2pledger.home.files import replace_file, sync_folder
 from p2pledger.home.home import Home, load_seed
+from p2pledger.home.paths import exists
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, StoreError, Unavailable
 from p2pledger.primitives.ids import AccountKey
@@ -16,7 +17,7 @@ def rotate_account_key(connection: Connector) -> tuple[SigningKey, int | None]:
     """Make the home's next key the current one. Return it with its height, or None if the chain already had it."""
     home = connection.home()
     layout = home.layout
-    if not layout.account_next.exists():
+    if not exists(layout.account_next):
         raise InvalidInput("there is no next key. Create one with 'keys next', and back it up")
     coming = SigningKey(load_seed(layout.account_next))
     organisation = connection.organisation()

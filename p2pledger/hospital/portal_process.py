@@ -11,6 +11,7 @@ from msgspec import structs
 from p2pledger.client.links import Node
 from p2pledger.client.validator_addresses import with_published_validators
 from p2pledger.home.config import Address
+from p2pledger.home.paths import exists
 from p2pledger.hospital import derived
 from p2pledger.hospital.folders import read_portal_options
 from p2pledger.hospital.network_page import network_routes, operator_report
@@ -39,7 +40,7 @@ def portal_settings(connection: Connector, folder: Path | None) -> tuple[Connect
 
     Beside --genesis, the folder may be empty: the systemd unit names it also for a portal that has only flags.
     """
-    if folder is not None and (connection.genesis_file is None or (folder / PORTAL_FILE).exists()):
+    if folder is not None and (connection.genesis_file is None or exists(folder / PORTAL_FILE)):
         options = read_portal_options(folder)
         connection = replace(
             connection, genesis_file=connection.genesis_file or folder / "genesis", cache_folder=folder

@@ -21,6 +21,7 @@ from p2pledger.custodian.checks.member import MemberCheck
 from p2pledger.custodian.checks.state_copies import CopyCheck
 from p2pledger.home.config import Address
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists, is_dir
 from p2pledger.hospital import derived, probes
 from p2pledger.hospital.merge_links import check_merge_links
 from p2pledger.hospital.partner_checks import check_partners
@@ -62,7 +63,7 @@ def service_checks(home: Home, gateways: Sequence[tuple[Path, Listing]] = ()) ->
     configured = {one.kind: one for one in derived.configured_services(home.config)}
     own, has_run = derived.gateway_folder(home), set[str]()
     for folder in dict.fromkeys([home.layout.root, own, *(folder for folder, _ in gateways)]):
-        if folder != home.layout.root and (folder / state_copy.FOLDER).is_dir():
+        if folder != home.layout.root and is_dir(folder / state_copy.FOLDER):
             yield "gateway's state copies", partial(_check_gateway_copies, folder)
         for listing in read_listings(folder):
             section = configured.get(listing.kind) if folder in (home.layout.root, own) else None
@@ -75,7 +76,7 @@ def service_checks(home: Home, gateways: Sequence[tuple[Path, Listing]] = ()) ->
             yield "gateway", _ServiceCheck(listing, listing.base if is_shared else "", may_be_elsewhere=is_shared)
     for kind, listing in configured.items():
         if kind not in has_run and Address.parse(listing.listen).port:
-            is_here = home.layout.vault_lock.exists() and kind not in ("gateway", "portal")
+            is_here = exists(home.layout.vault_lock) and kind not in ("gateway", "portal")
             yield kind, _ServiceCheck(listing, listing.base, may_be_elsewhere=not is_here)
     yield "vault", _check_vault_process
     yield "merge links", check_merge_links

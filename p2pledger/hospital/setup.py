@@ -12,6 +12,7 @@ from p2pledger.custodian.staff.list_file import StaffFiles
 from p2pledger.custodian.staff.list_report import report_on
 from p2pledger.home.config import Address
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists
 from p2pledger.hospital.addresses import listening_addresses, publish_addresses
 from p2pledger.hospital.derived import configured_services, gateway_folder
 from p2pledger.hospital.services import check_sections
@@ -48,7 +49,7 @@ def set_up(connection: Connector, *, offline: bool) -> dict[str, object]:
 
 def _check_staff_list(connection: Connector, home: Home) -> Iterator[_Step]:
     path = home.layout.root / home.config.vault.staff
-    if path.exists():
+    if exists(path):
         if problem := report_on(lambda: StaffFiles.read(path).examine(path), connection.session.now_ms()).problem:
             raise ConfigError(problem)
         yield "staff list", str(path)
@@ -78,7 +79,7 @@ def _has_gateway(home: Home) -> bool:
     """Tell whether a gateway is to run here. A further machine runs one only if it was given the first one's keys."""
     from p2pledger.gateway.folder import STAFF
 
-    return bool(home.config.gateway) and (not home.config.vault.own_node or (gateway_folder(home) / STAFF).exists())
+    return bool(home.config.gateway) and (not home.config.vault.own_node or exists(gateway_folder(home) / STAFF))
 
 
 def _prepare_databases(connection: Connector, home: Home) -> Iterator[_Step]:

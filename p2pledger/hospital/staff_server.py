@@ -12,6 +12,7 @@ from p2pledger.custodian.reads.index_keeper import IndexKeeper
 from p2pledger.custodian.service.database import custodian_of, open_tables
 from p2pledger.custodian.two_machines.upkeep import Upkeep
 from p2pledger.home.files import read_bounded, read_private
+from p2pledger.home.paths import is_file
 from p2pledger.hospital.network_page import operator_report
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.wire.connection import VaultAddress
@@ -44,7 +45,7 @@ def staff_server(connection: Connector, options: "StaffOptions") -> "StaffServer
     )
     party = RelyingParty(base, options.issuer, options.client_id, _secret(options.client_secret), options.subject_claim)
     outgoing = read_outgoing(Path(file)) if file else load_outgoing(home.config.outgoing, home.layout.root)
-    if options.font and not Path(options.font).is_file():
+    if options.font and not is_file(Path(options.font)):
         raise InvalidInput(f"the font {options.font} does not exist")
     urls, vaults = (
         member_urls(connection, "--member-gateway", options.member_gateways),

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from p2pledger.extras import require_gateway_libraries
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import holder_of
+from p2pledger.home.paths import glob, is_dir
 from p2pledger.home.store_settings import Location
 from p2pledger.hospital.derived import own_gateway
 from p2pledger.primitives.errors import ConfigError
@@ -68,7 +69,7 @@ class HomeOwner(StoreOwner):
         from p2pledger.custodian.old_files import import_old_files
 
         import_old_files(self._home, self.open(location))
-        if (self.stores.root / "notices").is_dir():
+        if is_dir(self.stores.root / "notices"):
             from p2pledger.custodian.service.database import custodian_of
             from p2pledger.portal.notices.addresses import notices_location
             from p2pledger.portal.notices.old_addresses import open_addresses
@@ -77,7 +78,7 @@ class HomeOwner(StoreOwner):
 
     def require_stopped(self) -> None:
         lock = self._home.layout.vault_lock
-        for path in lock.parent.glob(f"{lock.stem}*{lock.suffix}"):
+        for path in glob(lock.parent, f"{lock.stem}*{lock.suffix}"):
             if (process := holder_of(path)) is not None:
                 raise ConfigError(
                     f"process {process} is a vault service of {lock.parent}. Stop all of this home's services, and "

@@ -7,6 +7,7 @@ import trio
 
 from p2pledger.home.change_mark import note_change
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import is_dir
 from p2pledger.node.client_port.row_feed import RowFeed
 from p2pledger.primitives.errors import StoreError
 
@@ -37,7 +38,7 @@ class ChangeMarker:
                 await self._mark()
 
     async def _mark(self) -> None:
-        if not self.layout.change_mark.parent.is_dir():
+        if not is_dir(self.layout.change_mark.parent):
             return
         self._changed = max(self._changed, self.feed.last_change(self.member, self._seen))
         self._seen = self.feed.history.executed

@@ -9,6 +9,7 @@ from pathlib import Path
 import trio
 
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists
 from p2pledger.network.tracing import start_tracing
 from p2pledger.node.allocator import keep_heap_small
 from p2pledger.node.home.backup_mark import mark_if_never_marked
@@ -37,7 +38,7 @@ def run_node(folder: Path, accept_resign_risk: bool) -> None:
     home = Home.load(folder, os.environ)
     configure_logs(home.config.node.log_level, home.config.node.log_format)
     start_tracing("node")
-    is_copy = accept_resign_risk and not home.layout.ports.exists()  # No node has run here.
+    is_copy = accept_resign_risk and not exists(home.layout.ports)  # No node has run here.
     if is_copy and not home.founding.application and not service_stores(home).is_on_server():
         mark_if_never_marked(home.layout.office_tables)
     gc.set_threshold(GC_YOUNG, 20, 100)

@@ -14,6 +14,7 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.threshold import key_release
 from p2pledger.health.threshold.encryption import BoxSecret
 from p2pledger.home.files import create_private, make_private_folder, read_private, sync_folder
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
@@ -79,7 +80,7 @@ class Tickets:
 
     def all(self) -> list[Ticket]:
         """Return the stored secrets of all accesses, ordered by access id."""
-        if not self._folder.is_dir():
+        if not is_dir(self._folder):
             return []
         names = sorted(path.name for path in self._folder.iterdir() if len(path.name) == 32)
         return [self.load(bytes.fromhex(name)) for name in names]
@@ -90,7 +91,7 @@ class Tickets:
             self._path(access_id).unlink(missing_ok=True)
         except OSError as error:
             raise InvalidInput(f"{self._path(access_id)} cannot be deleted: {error.strerror}") from error
-        if self._folder.is_dir():
+        if is_dir(self._folder):
             sync_folder(self._folder)
 
     def _path(self, access_id: bytes) -> Path:

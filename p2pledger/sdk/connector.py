@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
+from p2pledger.home.paths import exists, is_dir
 from p2pledger.primitives.errors import ConfigError, InvalidInput, PeerFault, Rejected, Unavailable, Unreachable
 
 if TYPE_CHECKING:
@@ -152,7 +153,7 @@ class Connector:
 
     def _home_folder(self) -> Path:
         folder = self.session.home
-        if not folder.is_dir():
+        if not is_dir(folder):
             raise ConfigError(
                 f"there is no member's home at {folder}: use --home DIR, or --genesis FILE and --node {NODE_FORM}"
             )
@@ -300,7 +301,7 @@ class Connector:
         if self.wallet_file is not None or present.public in signers:
             return present
         path = self.home().layout.account_next
-        coming = SigningKey(load_seed(path)) if path.exists() else present
+        coming = SigningKey(load_seed(path)) if exists(path) else present
         return coming if coming.public in signers else present
 
     def signer(self) -> "SigningKey":
@@ -315,7 +316,7 @@ class Connector:
 
         if self.wallet_file is not None:
             return self.signer()
-        if self.session.home.is_dir() and (home := self.home()).organisation_keys is not None:
+        if is_dir(self.session.home) and (home := self.home()).organisation_keys is not None:
             return self._account(home)
         return SigningKey(secrets.token_bytes(32))
 
@@ -353,7 +354,7 @@ class Connector:
 
     def ask_status(self, work: "Callable[[Asker], Awaitable[T]]") -> T:
         """Run `work` like `ask`, as `anybody`, with a client that starts quickly because it can only send requests."""
-        needs_home = self.wallet_file is None and self.session.home.is_dir()
+        needs_home = self.wallet_file is None and is_dir(self.session.home)
         connector = replace(self, _loaded_home=self.home(), _locator=[]) if needs_home else self
         account = connector.anybody()
 

@@ -14,6 +14,7 @@ from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Node
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.home.home import Home, home_path
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.sdk.connector import account_key, load_genesis
@@ -108,7 +109,7 @@ def resolve(options: Options) -> Target:
 
 def _load_home(given: StrPath | None) -> Home:
     folder = home_path(None if given is None else os.fspath(given), os.environ)
-    if not folder.is_dir():
+    if not is_dir(folder):
         raise ConfigError(f"there is no member's home at {folder}: pass home=, or genesis=, nodes=, wallet= and at=")
     keys = os.environ.get("P2PLEDGER_ORGANISATION_KEYS")
     return Home.load(folder, os.environ, organisation_keys=Path(keys) if keys else None)

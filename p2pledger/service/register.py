@@ -14,6 +14,7 @@ import structlog
 
 from p2pledger.home.config import Address
 from p2pledger.home.files import replace_file
+from p2pledger.home.paths import glob
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.service.runner import Serve, Service
 
@@ -41,7 +42,7 @@ class Listing(msgspec.Struct, frozen=True):
 def read_listings(folder: Path) -> list[Listing]:
     """Return the services that have run from a folder. Raises ConfigError."""
     found = []
-    for path in sorted(folder.glob(PATTERN)):
+    for path in sorted(glob(folder, PATTERN)):
         try:
             found.append(msgspec.json.decode(path.read_bytes(), type=Listing))
         except (OSError, msgspec.DecodeError) as error:

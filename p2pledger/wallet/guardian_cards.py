@@ -9,6 +9,7 @@ import os
 from pathlib import Path
 
 from p2pledger.home.files import create_private, make_private_folder, sync_folder
+from p2pledger.home.paths import is_file
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.wallet.guardians import GuardianCard
 
@@ -51,7 +52,7 @@ class GuardianCards:
     def of(self, pid: bytes) -> Path | None:
         """Return the path of the backup copy of a patient's guardian card, or None if there is none."""
         path = self._path(pid)
-        return path if path.is_file() else None
+        return path if is_file(path) else None
 
     def _path(self, pid: bytes) -> Path:
         return self._root / f"{pid.hex()}.card"

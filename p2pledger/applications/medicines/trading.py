@@ -14,6 +14,7 @@ from p2pledger.applications.medicines.order_execution import OrderExecutor, Orde
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.home.home import load_seed
+from p2pledger.home.paths import exists
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Refused
@@ -23,7 +24,7 @@ from p2pledger.sdk.connector import Connector
 def package_names(connection: Connector) -> PackageNames:
     """Load the home's naming key. Raise ConfigError if it is missing."""
     place = connection.home().layout.medicine_names
-    if not place.exists():
+    if not exists(place):
         raise ConfigError(
             f"the naming key {place} is missing: ask a trading member to run 'medicine names --for' for you"
         )

@@ -17,6 +17,7 @@ from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import covers
 from p2pledger.health.consent.rule import ConsentRule
+from p2pledger.home.paths import glob
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.text import text_of
 from p2pledger.wallet.consents import ConsentCard
@@ -27,7 +28,7 @@ CARD_BYTES_MAX = 4 * 1024 * 1024
 def read_cards(folder: Path, study: bytes) -> dict[str, ConsentCard]:
     """Load the consent cards in a folder, by participant. Raise InvalidInput if one is not for this study."""
     found = {}
-    for path in sorted(folder.glob("*.json")):
+    for path in sorted(glob(folder, "*.json")):
         with path.open("rb") as file:
             card = ConsentCard.load(text_of(file.read(CARD_BYTES_MAX), path.name, CARD_BYTES_MAX))
         names_study = card.actor is not None and (card.actor.kind, card.actor.handle) == ("group", study)

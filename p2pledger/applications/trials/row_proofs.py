@@ -9,6 +9,7 @@ from p2pledger.applications.trials.design import canonical
 from p2pledger.applications.trials.study_folder import RUN_CHARACTERS_MAX, RowLeaves, StudyFolder
 from p2pledger.health.trials import DataCut
 from p2pledger.home.files import put_private
+from p2pledger.home.paths import exists
 from p2pledger.primitives import merkle
 from p2pledger.primitives.errors import InvalidInput, ProofError
 
@@ -60,14 +61,14 @@ def read_proven_rows(folder: StudyFolder, number: int, cut: DataCut) -> list[byt
 
 def is_legacy_cut(folder: StudyFolder, number: int) -> bool:
     """Return whether release 0.2.0 made this data cut. Return False if the study's folder has no file about the cut."""
-    if (folder.papers / f"cut-{number}.json").exists():
+    if exists(folder.papers / f"cut-{number}.json"):
         return folder.cut(number).row_format == 1
     return any(one.row_format == 1 for one in _read_proofs(folder, number))
 
 
 def _read_proofs(folder: StudyFolder, number: int) -> list[_ProvenRow]:
     name = f"papers/rows-{number}.json"
-    if not (folder.root / name).exists():
+    if not exists(folder.root / name):
         return []
     try:
         return msgspec.json.decode(folder.text(name, RUN_CHARACTERS_MAX), type=list[_ProvenRow])

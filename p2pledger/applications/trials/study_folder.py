@@ -26,6 +26,7 @@ from typing import Any
 from p2pledger.applications.trials.design import DESIGN_CHARACTERS_MAX, DesignVersion, canonical
 from p2pledger.applications.trials.rows import ROW_FORMAT, Row
 from p2pledger.home.files import create_new, make_private_folder, put_private, sync_folder
+from p2pledger.home.paths import exists, glob, is_dir
 from p2pledger.primitives import merkle
 from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import InvalidInput
@@ -152,7 +153,7 @@ class StudyFolder:
     def rows(self, number: int) -> Iterator[bytes] | None:
         """Return the encoded rows of a cut, or None if the folder does not include them."""
         path = self.papers / f"cut-{number}.jsonl"
-        return _lines_of(path) if path.exists() else None
+        return _lines_of(path) if exists(path) else None
 
     def _paper(self, name: str) -> Mapping[str, Any]:
         parts = read_json(self.text(f"papers/{name}"), f"papers/{name}")
@@ -241,8 +242,8 @@ def code_hash(paths: Iterable[Path]) -> str:
     files = [
         (file.relative_to(path.parent).as_posix(), file)
         for path in paths
-        for file in (sorted(path.rglob("*")) if path.is_dir() else [path])
-        if not file.is_dir() and "__pycache__" not in file.parts
+        for file in (sorted(glob(path, "**/*")) if is_dir(path) else [path])
+        if not is_dir(file) and "__pycache__" not in file.parts
     ]
     if not files:
         raise InvalidInput("the analysis code contains no files; check --code")

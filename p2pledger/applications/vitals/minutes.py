@@ -30,6 +30,7 @@ from p2pledger.client.encryption import seal_to
 from p2pledger.health.vitals import VitalsAnchor, anchor_hash
 from p2pledger.home.files import create_private, make_private_folder, put_private, sync_folder
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.paths import exists, glob
 from p2pledger.primitives import merkle
 from p2pledger.primitives.codec import Record, decode, decode_by_length, encode, prepared
 from p2pledger.primitives.crypto import BoxKey
@@ -126,7 +127,7 @@ class GatewayFolder:
         """Open the folder, creating it if necessary. Raises ConfigError."""
         make_private_folder(root)
         self._root, self._box = root, box
-        if not (root / "gateway.id").exists():
+        if not exists(root / "gateway.id"):
             create_private(root / "gateway.id", secrets.token_hex(16).encode() + b"\n")
         self.gateway = Bytes16(bytes.fromhex((root / "gateway.id").read_text().strip()))
         self._newest = self._last_anchor()
@@ -173,7 +174,7 @@ class GatewayFolder:
 
     def _entries(self) -> Iterator[bytes]:
         """Yield the complete entries. An entry that a crash truncated was never acknowledged."""
-        data = self._waiting.read_bytes() if self._waiting.exists() else b""
+        data = self._waiting.read_bytes() if exists(self._waiting) else b""
         at = 0
         while at + _LENGTH <= len(data):
             end = at + _LENGTH + int.from_bytes(data[at : at + _LENGTH], "big")
@@ -184,7 +185,7 @@ class GatewayFolder:
 
     def _cut_off(self) -> None:
         """Remove an incomplete last entry, before new entries are appended after it."""
-        if self._waiting.exists():
+        if exists(self._waiting):
             os.truncate(self._waiting, sum(_LENGTH + len(entry) for entry in self._entries()))
 
     # Sources of samples
@@ -208,7 +209,7 @@ class GatewayFolder:
 
     def _lines(self, name: str) -> list[str]:
         path = self._root / name
-        return path.read_bytes().decode().splitlines() if path.exists() else []
+        return path.read_bytes().decode().splitlines() if exists(path) else []
 
     def _add_lines(self, name: str, lines: Sequence[str]) -> None:
         put_private(self._root / name, "\n".join(dict.fromkeys([*self._lines(name), *lines])).encode())
@@ -234,7 +235,7 @@ class GatewayFolder:
     def _last_anchor(self) -> VitalsAnchor | None:
         """Return the newest anchor. Its own file may lag behind after a crash, or be all that filing has left."""
         file, minutes = self._root / "anchor", self.minutes()
-        noted = decode(VitalsAnchor, file.read_bytes(), 256) if file.exists() else None
+        noted = decode(VitalsAnchor, file.read_bytes(), 256) if exists(file) else None
         if minutes and (noted is None or noted.number < minutes[-1]):
             return self.minute(minutes[-1]).anchor
         return noted
@@ -288,12 +289,12 @@ class GatewayFolder:
         return [number for number in self.minutes() if number not in done]
 
     def _numbers(self, kind: str) -> list[int]:
-        return sorted(int(path.stem) for path in self._root.glob(f"*.{kind}") if path.stem.isdigit())
+        return sorted(int(path.stem) for path in glob(self._root, f"*.{kind}") if path.stem.isdigit())
 
     def sent(self, number: int) -> bytes | None:
         """Return the pending signed transaction that commits to a batch of samples, or None."""
         path = self._root / f"{number}.sent"
-        return path.read_bytes() if path.exists() else None
+        return path.read_bytes() if exists(path) else None
 
     def keep_sent(self, number: int, transaction: bytes) -> None:
         """Store the signed transaction that commits to a batch of samples. Call this before sending the transaction."""

@@ -16,6 +16,7 @@ from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.health.i18n import ENGLISH, Language
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import InvalidInput, ProofError
 
 if TYPE_CHECKING:
@@ -353,7 +354,7 @@ def releases(connection: Connection) -> None:
     home = connection.home()
     counts: Counter[bytes] = Counter()
     patients: dict[bytes, bytes] = {}
-    if home.releases.is_dir():
+    if is_dir(home.releases):
         entries = ReleaseLog(home.releases, home.founding.chain, home.node)
         try:
             # Reading every entry also detects a damaged one.

@@ -8,6 +8,7 @@ from p2pledger.applications.vitals.anchors import receipts_since
 from p2pledger.cli.common.connection import Connection, vitals_of
 from p2pledger.cli.common.output import say
 from p2pledger.home.files import write_new
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.audit.csv_table import table
 
@@ -20,7 +21,7 @@ def proofs_of(connection: Connection, study: bytes | None, package: str | None, 
     if package is not None:
         (unit,) = unit_handles(package_names(connection), (package,))
         return at_own_node(connection).ask(account, lambda ledger: ask_extract(ledger, "package", unit))
-    if not connection.home().layout.vitals.is_dir():
+    if not is_dir(connection.home().layout.vitals):
         raise InvalidInput("there is nothing to export: this home has never collected vital signs")
     folder = vitals_of(connection)
     receipts = receipts_since(folder, since_ms or 0)

@@ -9,6 +9,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.time_display import moment
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import ConfigError, ProofError
 
 if TYPE_CHECKING:
@@ -111,7 +112,7 @@ def _trusted(session: CommandContext, genesis: str | None) -> "tuple[ChainId, Ep
 
     if genesis is not None and re.fullmatch(r"[0-9a-fA-F]{64}", genesis):
         return ChainId(bytes.fromhex(genesis)), None
-    if genesis is None and not session.home.is_dir():
+    if genesis is None and not is_dir(session.home):
         raise ConfigError(
             "there is no home to take the genesis from: pass the chain id or the genesis file with --genesis"
         )

@@ -7,6 +7,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.extras import how_to_install
+from p2pledger.home.paths import exists
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import ConfigError
 
@@ -52,7 +53,7 @@ def _token(file: Path) -> bytes:
     from p2pledger.home.files import write_new
     from p2pledger.home.home import load_seed
 
-    if not file.exists():
+    if not exists(file):
         write_new(file, secrets.token_hex(32).encode() + b"\n", 0o600)
         say(f"{file} has a new token: whoever sends it acts for this organisation")
     return load_seed(file).hex().encode()

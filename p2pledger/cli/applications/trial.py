@@ -13,6 +13,7 @@ from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
 if TYPE_CHECKING:
@@ -57,7 +58,7 @@ def _begun(connection: Connection, files: "StudyFolder") -> "tuple[bytes, Design
 
     text = files.text("study.json")
     study, paper = secrets.token_bytes(16), read_design(files.root, text, secrets.token_bytes(32))
-    if (files.papers / "study.id").exists():
+    if exists(files.papers / "study.id"):
         if _known(connection, files.study) is not None:
             raise InvalidInput(f"{files.root} is already registered; use 'trial amend' to change its design")
         before = files.design(1)

@@ -11,6 +11,7 @@ import click
 
 from p2pledger.cli.common.output import INDEXING, CommandContext, progress_lines, with_session
 from p2pledger.cli.common.read_trace import trace_read
+from p2pledger.home.paths import is_dir
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sdk.connector import NODE_FORM, Connector
@@ -66,7 +67,7 @@ class Connection(Connector):
 
     def trace_shown(self, pids: Iterable[bytes]) -> None:
         """List for the privacy officers whose entries a command shows, if it has used the organisation's key."""
-        if self.wallet_file is None and self.session.home.is_dir() and (shown := sorted({*pids})):
+        if self.wallet_file is None and is_dir(self.session.home) and (shown := sorted({*pids})):
             trace_read(self.home(), shown)
 
 

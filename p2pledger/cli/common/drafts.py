@@ -8,6 +8,7 @@ import click
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import say
 from p2pledger.client.time_display import moment
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import Unavailable
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ def current_account(connection: Connection, member: "KeyedMember") -> "AccountKe
     """Return a member's account key from the chain or, with a warning if no node answers, from its card."""
     from p2pledger.sdk.lookups import account_of
 
-    if not connection.node_texts and (connection.genesis_file is not None or not connection.session.home.is_dir()):
+    if not connection.node_texts and (connection.genesis_file is not None or not is_dir(connection.session.home)):
         return member.account
     try:
         return connection.ask(connection.anybody(), lambda ledger: account_of(ledger, member))

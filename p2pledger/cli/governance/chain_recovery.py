@@ -11,6 +11,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.home.paths import exists
 from p2pledger.primitives.durations import DAY_MS
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.key_values import parse_pairs
@@ -67,7 +68,7 @@ def close(session: CommandContext, target: Path, yes: bool) -> None:
     from p2pledger.node.chain_recovery.closing_statement import closing_to_json
 
     home = session.load_home()
-    if target.exists():
+    if exists(target):
         raise InvalidInput(f"{target} already exists and will not be overwritten")
     say(
         f"the node of {home.card.name!r} will never run on chain {home.founding.chain.hex()} again. This cannot be "
@@ -195,7 +196,7 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
     _, rows = state_handover.read(file, made.continues.chain)
     signature = sign_refounding(session.home, made, file, machine_ms(), session.organisation_keys)
     unreadable = None if made.application_name else unreadable_records_in(rows)
-    for line in signing_notes(made, unreadable, session.layout().genesis.exists()):
+    for line in signing_notes(made, unreadable, exists(session.layout().genesis)):
         say(line)
     lines = state_handover.read_lines(file, rules_for(made, session.layout()), made, rows)
     _warn_of_missing_lines(0 if lines is None else lines.missing)

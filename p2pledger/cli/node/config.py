@@ -10,6 +10,7 @@ from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.extras import require_gateway_libraries
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import ConfigError
 
 
@@ -62,7 +63,7 @@ def _check_home(session: CommandContext) -> None:
 
     home, defaults = session.load_home(), Config().flat()
     check_sections(Connection(session, None, (), None, None))
-    if home.config.is_hospital or gateway_folder(home).exists():
+    if home.config.is_hospital or exists(gateway_folder(home)):
         from p2pledger.hospital.folders import differing_rules, disagreements
 
         if found := [f"{reason}; {remedy}" for reason, remedy in (*disagreements(home), *differing_rules(home))]:

@@ -10,6 +10,7 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.own_node import GIVE_UP_LINES, require_other_copies
 from p2pledger.cli.common.progress import step_progress_bar
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
     from p2pledger.custodian.backup.handover_checks import require_transferable, successor_settings
     from p2pledger.custodian.daemon import committed_roots, require_fresh_state
 
-    if not file.exists():
+    if not exists(file):
         raise InvalidInput(f"{file} does not exist; give the file that 'member hand-over' wrote")
     own = connection.home()
     with (

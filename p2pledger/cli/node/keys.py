@@ -6,6 +6,7 @@ from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.home.layout import FOUNDING
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import InvalidInput
 
 PURPOSES = {
@@ -135,7 +136,7 @@ def make_next(session: CommandContext) -> None:
 
     layout = session.layout()
     box = load_organisation_keys(layout).box.public
-    if not layout.account_next.exists():
+    if not exists(layout.account_next):
         create_private(layout.account_next, secrets.token_bytes(32).hex().encode() + b"\n")
     account = SigningKey(load_seed(layout.account_next)).public
     session.show({"account": account, "box": box, "file": layout.account_next})

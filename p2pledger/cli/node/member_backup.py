@@ -12,6 +12,7 @@ from p2pledger.cli.common.options import require
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.own_node import make_node_check_lines
 from p2pledger.cli.common.progress import step_progress_bar
+from p2pledger.home.paths import exists, is_dir
 from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
 from p2pledger.sdk.connector import NODE_FORM
 
@@ -100,7 +101,7 @@ def backup(
     has_database = any(one.file == home.layout.office_tables for one in made.databases)
     if not has_database and (made.batches or home.config.vault.gateways):
         say("This home has no services' database. If yours is on a server, set store.url here, and back up again.")
-    if not (made.folder / "home" / "keys" / "box.key").exists():
+    if not exists(made.folder / "home" / "keys" / "box.key"):
         say("The organisation's keys are not in this home, so the backup lacks them. No record opens without them.")
     if home.config.vault.gateways and not gateways:
         say("This member has gateways, and the backup lacks their keys and journals. Add --gateway FOLDER for each.")
@@ -125,7 +126,7 @@ def _say_what_next(target: "BackupFolder") -> None:
         f"If you copy it to tape, leave out {target.keys}: an erasure must be able to destroy every copy of those "
         "keys. The vault cannot be restored without them, so that folder must be at another site (--keys)."
     )
-    if options and inside.is_dir():
+    if options and is_dir(inside):
         say(f"warning: earlier backups kept their keys in {inside}. Leave that folder out of tapes too.")
 
 

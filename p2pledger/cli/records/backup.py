@@ -12,6 +12,7 @@ from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.erasures import recheck_now
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import Rejected, Unavailable
 
 if TYPE_CHECKING:
@@ -64,7 +65,7 @@ def list_(connection: Connection) -> None:
             "made": moment(one.created_ms),
             "batches": len(one.manifests),
             "file": str(one.path),
-            "is there": one.path.exists(),
+            "is there": exists(one.path),
         }
         for one in backups_of(connection).sets()
     ]

@@ -14,6 +14,7 @@ from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.consents.earlier_consents import warn_about_outdated_consents
 from p2pledger.cli.records.patients import patients_given
 from p2pledger.client.plurals import counted
+from p2pledger.home.paths import is_file
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -140,7 +141,7 @@ def _listing(path: Path | None) -> "Iterator[Callable[[str, str], object]]":
 
 
 def _is_listing(path: Path) -> bool:
-    if path.is_symlink() or not path.is_file():
+    if path.is_symlink() or not is_file(path):
         return False
     with path.open("rb") as file:
         return file.read(len(_LIST_HEADING)) == _LIST_HEADING.encode()

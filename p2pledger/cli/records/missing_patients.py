@@ -10,6 +10,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.desk import DeskOptions, with_desk
 from p2pledger.client.plurals import counted
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -164,6 +165,6 @@ def _require_listed(options: DeskOptions, clerk: str) -> None:
     home = options.connection.home()
     file = home.layout.root / home.config.vault.staff
     tables = tables_of(home)
-    has_list = file.exists() or staff_files(file, tables).read() or PushedStore().current(tables).entries
+    has_list = exists(file) or staff_files(file, tables).read() or PushedStore().current(tables).entries
     if not clerk.strip() or (has_list and read_staff_file(file, tables).employee(clerk, now_ms()) is None):
         raise InvalidInput(f"--clerk {clerk!r} has no current role in {file}")

@@ -16,6 +16,7 @@ from p2pledger.cli.records.desk import DeskOptions, clerk_options, numbers, with
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.health.i18n import LANGUAGES, Language
+from p2pledger.home.paths import exists, is_dir
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -231,7 +232,7 @@ def withdraw(options: DeskOptions, who: str, form_id: bytes, mistake: bool, **fo
 
 
 def _require_new(target: Path | None) -> None:
-    if target is not None and (target.exists() or not target.parent.is_dir()):
+    if target is not None and (exists(target) or not is_dir(target.parent)):
         raise InvalidInput(f"cannot create {target}: it already exists, or its folder does not")
 
 

@@ -12,6 +12,7 @@ from p2pledger.cli.common.drafts import make_draft
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import DurationValue, Hex, ref_of
 from p2pledger.client.plurals import counted
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import Code, InvalidInput
 
 if TYPE_CHECKING:
@@ -335,7 +336,7 @@ def source_of(connection: Connection, ticket: "Ticket", vault: str | None = None
     from p2pledger.records.vault_service import VaultSource
     from p2pledger.sdk.lookups import vault_address
 
-    if vault is None and connection.session.home.is_dir() and connection.home().card.organisation == ticket.custodian:
+    if vault is None and is_dir(connection.session.home) and connection.home().card.organisation == ticket.custodian:
         return OwnVault(vault_of(connection, connection.organisation()))
     try:
         address = vault_address(connection, vault or ticket.custodian.hex())

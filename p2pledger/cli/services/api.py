@@ -10,6 +10,7 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.extras import how_to_install
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
@@ -96,7 +97,7 @@ def serve(
     settings = ApiSettings(folder, Address.parse(listen), Address.parse(ops_listen), certificate)
     if not (settings.listen.is_loopback or certificate or proxied):
         raise ConfigError(f"on {listen}, tokens would cross the network unencrypted; add --certificate or --proxied")
-    if not folder.is_dir():
+    if not is_dir(folder):
         raise ConfigError(f"there is no folder {folder}; 'p2pledger api token create' makes it")
     if not TokenFile(folder).all():
         say("warning: no application has a token; run 'p2pledger api token create'")
@@ -178,7 +179,7 @@ def revoke(session: CommandContext, application: str, token_id: str | None, fold
 
 
 def _folder(session: CommandContext, given: Path | None) -> Path:
-    if given is None and not session.home.is_dir():
+    if given is None and not is_dir(session.home):
         raise ConfigError(f"there is no member's home at {session.home}: name the API's own folder with --folder DIR")
     return given or session.home / "api"
 

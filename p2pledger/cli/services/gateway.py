@@ -11,6 +11,7 @@ from p2pledger.cli.common.groups import CommandGroup, LazyCommands
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.plurals import counted
 from p2pledger.extras import how_to_install, require_gateway_libraries
+from p2pledger.home.paths import exists
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.key_values import parse_pairs
@@ -82,7 +83,7 @@ def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[
     where = folders.Addresses(**urls, node=f"{listen}={name}", office=f"{home.config.vault_listen}={name}")
     genesis = home.layout.genesis.read_bytes()
     account = folders.create(folder, where, genesis, home.card.organisation, parse_pairs(settings))
-    if not home.config.vault.gateways and not (home.layout.root / DEFAULTS).exists():
+    if not home.config.vault.gateways and not exists(home.layout.root / DEFAULTS):
         write_new(folder / DEFAULTS, NEW_DEFAULTS)  # A further gateway must label as the existing ones do.
     if authorise:
         try:
@@ -292,7 +293,7 @@ def own_token(path: Path) -> str:
 
     from p2pledger.home.files import create_private, read_private
 
-    if not path.exists():
+    if not exists(path):
         create_private(path, f"{_HEADER}{secrets.token_urlsafe(32)}\n".encode())
     return read_private(path, 1024).decode().strip().removeprefix(_HEADER)
 

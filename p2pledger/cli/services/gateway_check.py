@@ -24,6 +24,7 @@ from p2pledger.gateway.health import STAFF_CHECK, check_gateway, may_miss_merges
 from p2pledger.gateway.store import gateway_stores
 from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists
 from p2pledger.hospital.derived import own_gateway
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.records.wire.staff_wire import StaffReport, StaffValue
@@ -109,7 +110,7 @@ def _list_in_home(session: CommandContext, setup: GatewaySetup) -> Path | None:
     except ConfigError:
         return None
     path = home.layout.root / home.config.vault.staff
-    return path if home.card.organisation == setup.card.organisation and path.exists() else None
+    return path if home.card.organisation == setup.card.organisation and exists(path) else None
 
 
 def _show(session: CommandContext, results: Mapping[str, str], staff_check: str, report: StaffReport | None) -> None:

@@ -10,12 +10,13 @@ from p2pledger.client.times import instant
 from p2pledger.gateway.disclosure.journal import contradictions
 from p2pledger.gateway.disclosure.journal.contradictions import Contradiction
 from p2pledger.gateway.stores import Stores
+from p2pledger.home.paths import glob
 from p2pledger.primitives.errors import InvalidInput
 
 
 def list_or_remove(session: CommandContext, gateway: Stores, reviewed: Sequence[str]) -> None:
     """Print all contradictions, or print and remove the reviewed ones. Raise InvalidInput or StoreError."""
-    if any(gateway.main.location.file.parent.glob("journal*/contradicted/*.*")):
+    if any(glob(gateway.main.location.file.parent, "journal*/contradicted/*.*")):
         say("warning: the files in journal*/contradicted are not listed. The gateway imports them when it starts.")
     stores = [store for store in (gateway.main, gateway.spool) if store is not None and store.location.exists()]
     found = {one.access_id.hex(): one for store in stores for one in contradictions.load_all(store)}

@@ -27,6 +27,7 @@ from p2pledger.home.address_book import update_address_book
 from p2pledger.home.files import make_folder, read_text, sync_folder, write_new
 from p2pledger.home.home import Home
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import exists, glob, is_file
 from p2pledger.node.genesis.ceremony import card_from_json, init_machine, install_genesis
 from p2pledger.node.maintenance.resync import Progress
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected, StoreError
@@ -59,7 +60,7 @@ def write_handover(home: Home, successor_box: bytes, target: Path, progress: Pro
 
     Raises InvalidInput, ConfigError, ProofError or StoreError.
     """
-    if target.exists():
+    if exists(target):
         raise InvalidInput(f"{target} already exists and is not overwritten")
     partial = target.with_name(f"{target.name}.partial")
     key = _FileKey(target, home.founding.chain[:16], secrets.token_bytes(32))
@@ -86,10 +87,10 @@ def write_handover(home: Home, successor_box: bytes, target: Path, progress: Pro
 
 def _add_files(tar: tarfile.TarFile, layout: Layout) -> None:
     for path in (layout.card, *(layout.office / name for name in _KEYS)):
-        if path.exists():
+        if exists(path):
             tar.add(path, f"{_FORMER}/{path.name}")
     for folder in _FOLDERS:
-        for path in filter(Path.is_file, sorted((layout.root / folder).rglob("*"))):
+        for path in filter(is_file, sorted(glob(layout.root / folder, "**/*"))):
             tar.add(path, str(path.relative_to(layout.root)))
 
 
@@ -123,7 +124,7 @@ def taking_over(source: Path, successor: Home, root: Path, settings: str, progre
 
     Raises InvalidInput, ConfigError, ProofError or StoreError.
     """
-    if root.exists():
+    if exists(root):
         raise InvalidInput(f"{root} already exists; the records need a new home of their own")
     try:
         make_folder(root.parent)
@@ -185,7 +186,7 @@ def _make_home(layout: Layout, successor: Home, settings: str) -> None:
     former = layout.root / _FORMER
     init_machine(layout.root, card_from_json(read_text(former / "card.json"), "the handover's card").card, former)
     for name in _KEYS:
-        if (former / name).exists():
+        if exists(former / name):
             (former / name).rename(layout.keys / name)
     sync_folder(layout.keys)
     shutil.rmtree(former)

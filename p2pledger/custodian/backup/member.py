@@ -34,6 +34,7 @@ from p2pledger.home.founding_files import card_from_json
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import exists, glob, is_dir, is_file
 from p2pledger.home.store_settings import Location
 from p2pledger.node.home.backup import copy_home
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
@@ -86,7 +87,7 @@ class BackupFolder:
 
     def backups(self) -> list[Path]:
         """Return the finished backups, oldest first."""
-        return sorted(path for path in self.root.glob("*") if _NAME.fullmatch(path.name))
+        return sorted(path for path in glob(self.root, "*") if _NAME.fullmatch(path.name))
 
     def chosen(self, name: str | None) -> Path:
         """Return the backup with this name, or the newest. Raises InvalidInput."""
@@ -107,13 +108,13 @@ class BackupFolder:
 
     def vault_sets(self) -> list[BackupSet]:
         """Return the vault backups that have both their file and their key here, oldest first."""
-        keys = Backups(self.keys).sets() if self.keys.is_dir() else []
-        return [one for one in keys if (self.root / "vault" / one.path.name).exists()]
+        keys = Backups(self.keys).sets() if is_dir(self.keys) else []
+        return [one for one in keys if exists(self.root / "vault" / one.path.name)]
 
     def lacks_newest_key(self) -> bool:
         """Return whether the vault backup that was made with the newest backup is here, but its key is not."""
         verdict = verdict_of(self.chosen(None))
-        if verdict is None or not any((self.root / "vault").glob(f"{verdict.vault_set}.*")):
+        if verdict is None or not any(glob(self.root / "vault", f"{verdict.vault_set}.*")):
             return False
         return all(one.set_id.hex() != verdict.vault_set for one in self.vault_sets())
 
@@ -164,7 +165,7 @@ def back_up(
             place = f"gateways/{gateway.root.name}"
             _copy_gateway(gateway, partial / place, BackupMark(copy.proven.height, now_ms), progress)
             databases |= {f"{place}/{gateway.main.file.name}": gateway.main} if gateway.main.exists() else {}
-        if home.archives is not None and home.archives.is_dir():
+        if home.archives is not None and is_dir(home.archives):
             _copy_new_archives(home.archives, target.root / "archives")
         progress("copying the vault", 0, 1)
         backups = Backups(home.layout.vault_backups)
@@ -225,14 +226,14 @@ def restore(source: BackupFolder, name: str | None, root: Path, progress: Progre
     then leaves `root` empty.
     """
     backup, sets = source.chosen(name), source.vault_sets()
-    if root.exists() and any(root.iterdir()):
-        advice = _KEEP_OLD_HOME if Layout(root).sign_floor.exists() else ""
+    if exists(root) and any(root.iterdir()):
+        advice = _KEEP_OLD_HOME if exists(Layout(root).sign_floor) else ""
         raise InvalidInput(f"{root} is not empty; restore into a new folder, so that nothing is overwritten{advice}")
     require_databases(backup)
     with _emptied_on_failure(root):
         progress("copying the home", 0, 1)
         _copy_folder(backup / "home", root)
-        if (backup / "gateways").is_dir():
+        if is_dir(backup / "gateways"):
             _copy_folder(backup / "gateways", root / "gateways")
         if not sets:
             return
@@ -281,7 +282,7 @@ def put_into_service(source: BackupFolder, root: Path, name: str | None = None) 
             mark_as_copy(home.layout.office_tables, BackupMark(state.height(), made_ms(backup)))
     if sets:
         Backups(home.layout.vault_backups).copy_keys_to(source.keys)  # An erasure must go on reaching these backups.
-    if home.archives is not None and (source.root / "archives").is_dir():
+    if home.archives is not None and is_dir(source.root / "archives"):
         _copy_new_archives(source.root / "archives", home.archives)
     if problems:
         steps.append(
@@ -303,7 +304,7 @@ def put_into_service(source: BackupFolder, root: Path, name: str | None = None) 
             f"'p2pledger vault backup restore {sets[-1].set_id.hex()}'."
         )
         shutil.rmtree(root / "vault")  # An erasure would not look for records here.
-    if (root / "gateways").is_dir():
+    if is_dir(root / "gateways"):
         steps.append(f"Move the folders in {root / 'gateways'} to the gateways' machines.")
     return [*steps, *(_server_step(name, server) for name, server in (verdict.servers if verdict else {}).items())]
 
@@ -342,7 +343,7 @@ def _server_step(name: str, server: str) -> str:
 
 def _check_target(home: Home, target: BackupFolder, gateways: Sequence[Path]) -> None:
     for gateway in gateways:
-        if not (gateway / "gateway.toml").is_file():
+        if not is_file(gateway / "gateway.toml"):
             raise InvalidInput(f"{gateway} is not a gateway's folder: it has no gateway.toml")
     if len({gateway.name for gateway in gateways}) < len(gateways):
         raise InvalidInput("two gateways' folders have the same name; rename one, or back up only one of them")
@@ -361,14 +362,14 @@ def _check_target(home: Home, target: BackupFolder, gateways: Sequence[Path]) ->
 @contextmanager
 def _completed(folder: Path) -> Iterator[Path]:
     """Yield a temporary folder, which becomes `folder` if the block succeeds."""
-    if folder.exists():
+    if exists(folder):
         raise InvalidInput(f"{folder} was written less than a second ago; try again")
     if later := [one.name for one in BackupFolder(folder.parent, folder.parent).backups() if one.name > folder.name]:
         raise InvalidInput(
             f"the backup {later[-1]} is dated in the future, so a restore and --keep would prefer it to this one. "
             f"Correct this machine's clock, or give that folder in {folder.parent} its true date"
         )
-    for left in folder.parent.glob("????-??-??T??????Z.partial"):  # from a backup that was killed
+    for left in glob(folder.parent, "????-??-??T??????Z.partial"):  # from a backup that was killed
         shutil.rmtree(left)
     partial = folder.with_suffix(".partial")
     with _emptied_on_failure(partial):
@@ -383,8 +384,8 @@ def _emptied_on_failure(folder: Path) -> Iterator[None]:
     try:
         yield
     except BaseException as error:
-        for path in folder.glob("*"):
-            shutil.rmtree(path) if path.is_dir() else path.unlink()
+        for path in glob(folder, "*"):
+            shutil.rmtree(path) if is_dir(path) else path.unlink()
         if isinstance(error, OSError):
             raise StoreError(f"{folder} cannot be written: {error}") from error
         raise
@@ -398,9 +399,9 @@ def _copy_folder(
     for path in source.iterdir():
         if any(path.match(pattern) for pattern in ignored):
             continue
-        if path.is_dir():
+        if is_dir(path):
             _copy_folder(path, target / path.name, ignored, copy)
-        elif path.is_file():
+        elif is_file(path):
             with suppress(FileNotFoundError):
                 copy(path, target / path.name)
                 sync(target / path.name)
@@ -414,8 +415,8 @@ def _copy_live_file(source: Path, target: Path) -> None:
 def _copy_new_archives(source: Path, target: Path) -> None:
     make_folder(target)
     try:
-        for path in source.glob("blocks-*.archive"):
-            if not (target / path.name).exists():
+        for path in glob(source, "blocks-*.archive"):
+            if not exists(target / path.name):
                 shutil.copy2(path, target / "copying")
                 sync(target / "copying")
                 (target / "copying").rename(target / path.name)

@@ -36,6 +36,7 @@ from p2pledger.health.enrolment.status import decode_entry, status_of
 from p2pledger.health.identity.credentials import credentials_of
 from p2pledger.health.identity.directory import Identity, decode_identity
 from p2pledger.home.home import Home
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput, P2PLedgerError
 from p2pledger.service.database.restores import UNKNOWN_AGE, BackupMark
@@ -99,7 +100,7 @@ async def compare(ledger: LedgerClient, home: Home, tables: Tables) -> None:
 
 async def wait_for_fresh_state(ledger: LedgerClient, home: Home) -> int:
     """Wait until the home's state store has every transaction so far, and return its height. Raises like `compare`."""
-    if not home.state.is_dir():
+    if not is_dir(home.state):
         raise ConfigError(
             f"only a node's state lists the patients, and {home.state} does not exist. Start this home's node, or run "
             "'p2pledger patient missing' in the node's home. Without store.url, copy office.db there first, and back "
@@ -260,12 +261,12 @@ class RestoreWatcher:
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        is_due, failure, pause_s = self.home.state.is_dir(), "", _POLL_S
+        is_due, failure, pause_s = is_dir(self.home.state), "", _POLL_S
         while True:
             try:
                 if await trio.to_thread.run_sync(is_uncompared, self.tables):
                     is_due = self.is_held = self.lost.is_due = True
-                elif not self.home.state.is_dir():  # The service in the node's home has made the comparison.
+                elif not is_dir(self.home.state):  # The service in the node's home has made the comparison.
                     is_due = False
                 if is_due:
                     await compare(self.ledger(), self.home, self.tables)
@@ -282,7 +283,7 @@ class RestoreWatcher:
             await trio.sleep(pause_s)
 
     def _compare_vault(self) -> None:
-        if not self.home.state.is_dir():
+        if not is_dir(self.home.state):
             self.lost.is_due = self.lost.is_restore_uncompared()
             return
         if self.lost.is_due or self.lost.is_restore_uncompared():  # A command may record a restore too.

@@ -18,6 +18,7 @@ from p2pledger.home.files import make_folder, read_text
 from p2pledger.home.founding_files import card_from_json
 from p2pledger.home.home import Home, existing_home
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import exists, glob, is_dir, is_file
 from p2pledger.home.store_settings import Location
 from p2pledger.node.home.backup import prove_copy
 from p2pledger.node.maintenance.resync import Progress
@@ -67,7 +68,7 @@ class Drill:
             problems = (*found.problems, *self._key_problems(Path(root), source, chosen))
         if not problems:
             with suppress(ConfigError, OSError):  # A drill needs no home, and need not be run by its owner.
-                if (own := Layout(existing_home(self.session.home)).vault_backups).is_dir():
+                if is_dir(own := Layout(existing_home(self.session.home)).vault_backups):
                     Backups(own).note_drilled(source.vault_sets()[-1], source.root / "vault")
         return replace(found, problems=problems)
 
@@ -75,7 +76,7 @@ class Drill:
         """Compare the keys of the home that was restored into `root` with today's."""
         copy, file = load_copy(root, self.organisation_keys), Layout(self.session.home).card
         is_here = (
-            file.is_file() and card_from_json(read_text(file), str(file)).card.organisation == copy.card.organisation
+            is_file(file) and card_from_json(read_text(file), str(file)).card.organisation == copy.card.organisation
         )
         problems = list(outdated_keys(root, self.session.home)) if is_here else []
         problems += SavedShares(copy, source.keys).problems(
@@ -118,7 +119,7 @@ def _read_databases(home: Home, progress: Progress) -> int:
     from p2pledger.service.database import admin  # This loads SQLAlchemy.
 
     office, rows = home.layout.office_tables, 0
-    if office.exists():
+    if exists(office):
         rows += admin.decrypt_all(Location(office), Tables(office, custodian_of(home)).keys, progress)
-    gateways = (file for name in _GATEWAY_STORES for file in home.layout.root.glob(f"gateways/*/{name}"))
+    gateways = (file for name in _GATEWAY_STORES for file in glob(home.layout.root, f"gateways/*/{name}"))
     return rows + sum(admin.contents_of(Location(file)).total for file in gateways)

@@ -59,6 +59,7 @@ from p2pledger.health.consent.contracts import Consent, load_all
 from p2pledger.health.identity.directory import Identity
 from p2pledger.home.files import read_text, replace_file
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists, is_dir
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 from p2pledger.records.vault import Vault
@@ -157,7 +158,7 @@ def compare_vault_if_restored(home: Home, tables: Tables) -> None:
 
 def compare_vault(home: Home, tables: Tables, *, only_if_restored: bool = False) -> None:
     """Note the batches that the vault lacks, so that readers are warned and the operator can give them up."""
-    if home.state.is_dir() and not is_uncompared(tables):
+    if is_dir(home.state) and not is_uncompared(tables):
         lost = LostRecords(tables, Vault(own_store(home), custodian_of(home).box))
         if not only_if_restored or lost.is_restore_uncompared():
             require_readable_state(home)
@@ -208,9 +209,9 @@ def period_of(restores: Sequence[Restore]) -> str:
 def counted_losses(home: Home, tables: Tables, now_ms: int) -> list[Loss]:
     """Return what the chain shows to be missing now. Blocks, and raises ConfigError or StoreError."""
     losses, restores = [*_lost_blocks(home), *_lost_patients(home, tables)], open_restores(tables)
-    if (restores or has_noted_losses(home, tables)) and home.state.is_dir():
+    if (restores or has_noted_losses(home, tables)) and is_dir(home.state):
         losses += _lost_records(home)
-    if restores and home.state.is_dir():
+    if restores and is_dir(home.state):
         staff_file = home.layout.root / home.config.vault.staff
         with home_state(home) as state:
             identities = [*identities_of(home.card.organisation, state)]
@@ -223,7 +224,7 @@ def counted_losses(home: Home, tables: Tables, now_ms: int) -> list[Loss]:
 
 
 def _lost_blocks(home: Home) -> Iterator[Loss]:
-    if (file := home.layout.abandoned_blocks).exists():
+    if exists(file := home.layout.abandoned_blocks):
         what = (
             f"the chain has abandoned {' and '.join(read_text(file).splitlines())}. Patients' restrictions and "
             "withdrawn consents in them no longer hold, and their erasures and log lines are lost"

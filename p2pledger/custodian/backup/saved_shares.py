@@ -23,6 +23,7 @@ from p2pledger.health.threshold_key.key_keeper import SecretName
 from p2pledger.home.files import erase_private, make_private_folder, put_private, read_private, sync_folder
 from p2pledger.home.home import Home
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import exists, glob
 from p2pledger.node.storage.share_files import ShareFiles, secret_named
 from p2pledger.primitives.crypto import Domain, wide_hash
 from p2pledger.primitives.errors import InvalidInput
@@ -36,7 +37,7 @@ _FILE_BYTES_MAX = 512
 
 def validator_count(home: Home) -> int:
     """Return the number of validators in the home's stored state, or 0 if its own node is none. Raises StoreError."""
-    if not (home.state / "data.mdb").exists():
+    if not exists(home.state / "data.mdb"):
         return 0
     with home_state(home) as state:
         members = validator_set.members(state)
@@ -55,7 +56,7 @@ def _is_every_share_needed(home: Home) -> bool:
 
 
 def _shares_in(folder: Path) -> list[SecretName]:
-    names = (secret_named(path.name) for path in sorted(folder.glob("share-*")))
+    names = (secret_named(path.name) for path in sorted(glob(folder, "share-*")))
     return [name for name in names if name is not None]
 
 

@@ -36,6 +36,7 @@ from p2pledger.home.files import (
     sync_folder,
     write_failure,
 )
+from p2pledger.home.paths import exists, glob, is_dir, is_file
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected, StoreError, Unavailable
@@ -91,7 +92,7 @@ class Backups:
     def moved(self, one: BackupSet, folder: Path) -> BackupSet:
         """Durably record that a backup's file has moved to `folder`. Raises InvalidInput if the file is not there."""
         one = replace(one, folder=str(folder.absolute()))
-        if not one.path.is_file():
+        if not is_file(one.path):
             raise InvalidInput(f"{one.path} does not exist")
         put_private(self._key(one.set_id), encode(one))
         sync_folder(self._root)
@@ -130,7 +131,7 @@ class Backups:
 
     def note_drilled(self, one: BackupSet, folder: Path) -> None:
         """Note that a backup in `folder` was restored. If that is a copy, and its key is still ours, none is due."""
-        if self._key(one.set_id).exists() and self.set_of(one.set_id).path.parent.resolve() != folder.resolve():
+        if exists(self._key(one.set_id)) and self.set_of(one.set_id).path.parent.resolve() != folder.resolve():
             self.copy_due.unlink(missing_ok=True)
 
     def has_keys_apart(self) -> bool:
@@ -153,7 +154,7 @@ class Backups:
         partial = one.path.with_suffix(".partial")
         try:
             make_folder(folder)
-            for left in folder.glob(f"{'[0-9a-f]' * 32}.partial"):
+            for left in glob(folder, f"{'[0-9a-f]' * 32}.partial"):
                 left.unlink()
             descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             with os.fdopen(descriptor, "wb") as file:
@@ -185,18 +186,18 @@ class Backups:
 
     def _copy_keys(self, folder: Path) -> None:
         for one in self.sets():
-            if not (folder / one.set_id.hex()).exists():
+            if not exists(folder / one.set_id.hex()):
                 create_private(folder / one.set_id.hex(), encode(one))
 
     def key_folders(self) -> list[Path]:
         """Return the folders that keep copies of the keys, whether or not they are mounted."""
         listed = self.key_folder_list
-        lines = listed.read_bytes().splitlines() if listed.exists() else []
+        lines = listed.read_bytes().splitlines() if exists(listed) else []
         return [Path(os.fsdecode(line)) for line in lines if line.strip()]
 
     def _reachable_key_folders(self) -> list[Path]:
         for folder in (folders := self.key_folders()):
-            if not folder.is_dir():
+            if not is_dir(folder):
                 raise StoreError(
                     f"{folder} has copies of the backups' keys, but is out of reach. Mount it and run the command "
                     f"again. If it was destroyed, remove its line from {self.key_folder_list}"
@@ -209,13 +210,13 @@ class Backups:
 
     def readable_names(self, one: BackupSet) -> Iterator[bytes]:
         """Yield the names of a backup's files, up to any damage. There are none if the backup's file is not there."""
-        if one.path.exists():
+        if exists(one.path):
             with suppress(ProofError):
                 yield from (name for name, _ in _members(one.path, one))
 
     def readable_manifests(self, one: BackupSet, batches: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
         """Yield a backup's encrypted manifests of these batches, with the limits of `readable_names`."""
-        if one.path.exists():
+        if exists(one.path):
             with suppress(ProofError):
                 yield from ((name, data) for name, data in _members(one.path, one) if name in batches)
 

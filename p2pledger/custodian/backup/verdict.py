@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from p2pledger.home.files import create_private
+from p2pledger.home.paths import glob, is_file
 from p2pledger.primitives.errors import InvalidInput, ProofError
 
 FORMAT = 2
@@ -62,7 +63,7 @@ def require_databases(backup: Path) -> None:
     """Raise ProofError if a database of a backup is missing or has changed, or InvalidInput for a newer format."""
     verdict = verdict_of(backup)
     for name, hashed in () if verdict is None else verdict.databases.items():
-        if not (backup / name).is_file() or _hash(backup / name) != hashed:
+        if not is_file(backup / name) or _hash(backup / name) != hashed:
             raise ProofError(
                 f"the database {backup / name} is missing or has changed. Use another copy of this backup, or choose "
                 "an older one with --backup"
@@ -70,8 +71,8 @@ def require_databases(backup: Path) -> None:
 
 
 def _databases(backup: Path) -> Iterator[Path]:
-    yield from sorted(backup.glob("home/*.db"))
-    yield from sorted(backup.glob("gateways/**/*.db"))
+    yield from sorted(glob(backup, "home/*.db"))
+    yield from sorted(glob(backup, "gateways/**/*.db"))
 
 
 def _hash(file: Path) -> str:

@@ -19,6 +19,7 @@ from p2pledger.execution import keys
 from p2pledger.execution.addresses import AddressesPublish, Publication, decode_publication
 from p2pledger.home.config import Address
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import P2PLedgerError
 
 ANSWER_S = 5.0
@@ -46,7 +47,7 @@ async def check_addresses(home: Home, ledger: LedgerClient | None, now_ms: int) 
                 f"{_PUBLISH}. If they are right and this machine is behind NAT, set 'p2p.advertise' and "
                 "'client.advertise' to them",
             )
-    elif home.layout.vault_lock.exists() or await _has_replaced(home, published, ledger):
+    elif exists(home.layout.vault_lock) or await _has_replaced(home, published, ledger):
         checkup.fail("its published addresses are those of another machine, so readers do not come here", _PUBLISH)
     return checkup
 
@@ -73,7 +74,7 @@ async def outdated_addresses(home: Home, published: Publication) -> list[str]:
 
     async def is_explained(service: str, at: Endpoint) -> bool:
         listen, advertise = settings[service]
-        if not (home.layout.vault_lock if service == "vault" else home.layout.lock).exists():
+        if not exists(home.layout.vault_lock if service == "vault" else home.layout.lock):
             return True  # The service runs on another machine, or has never run.
         if advertise:
             return Address.parse(advertise.lower()) == (at.host, at.port)

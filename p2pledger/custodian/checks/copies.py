@@ -18,6 +18,7 @@ from p2pledger.custodian.backup.vault import Backups
 from p2pledger.custodian.checks.backups import lacks_keys
 from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.home.home import Home
+from p2pledger.home.paths import glob, is_dir
 from p2pledger.node.home.last_backup import DEPOSIT_KEYS, LastBackup, key_hashes, keys_lacking, read_last_backup
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -108,7 +109,7 @@ async def check_saved_shares(home: Home, _ledger: LedgerClient | None, _now_ms: 
 async def check_backup_keys(home: Home, _ledger: LedgerClient | None, _now_ms: int) -> Checkup:
     """Fail if the keys of the vault's backups are inside the backup folder, so that no copy of that folder is right."""
     health = Checkup(home.card.name)
-    if home.layout.vault_backups.is_dir():
+    if is_dir(home.layout.vault_backups):
         backups = Backups(home.layout.vault_backups)
         for folder in await trio.to_thread.run_sync(_misplaced_keys, backups, abandon_on_cancel=True):
             health.fail(
@@ -122,13 +123,13 @@ async def check_backup_keys(home: Home, _ledger: LedgerClient | None, _now_ms: i
 
 def _misplaced_keys(backups: Backups) -> list[Path]:
     """Return the folders of keys that are inside a backup folder, and open records or hold a key share."""
-    with_shares = (one for one in backups.keys_beside_backups() if any(one.glob(f"{saved_shares.FOLDERS}/*")))
+    with_shares = (one for one in backups.keys_beside_backups() if any(glob(one, f"{saved_shares.FOLDERS}/*")))
     return list(dict.fromkeys([*backups.keys_beside_records(), *with_shares]))
 
 
 def _check_schedule(health: Checkup, home: Home, now_ms: int) -> None:
     """Every backup of a member has one of its vault, even if that is empty. Before the first, the home's age counts."""
-    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
+    sets = Backups(home.layout.vault_backups).sets() if is_dir(home.layout.vault_backups) else []
     if now_ms - (sets[-1].created_ms if sets else home.layout.card.stat().st_mtime * 1000) > _OVERDUE_MS:
         remedy = "run 'p2pledger member backup', and read the log of p2pledger-backup"
         health.fail("the nightly backup has not been made for more than two days", remedy)
@@ -138,7 +139,7 @@ def _check_schedule(health: Checkup, home: Home, now_ms: int) -> None:
 
 def _missing_files(home: Home) -> dict[Path, bool]:
     """Return what the newest nightly backup lacks of its vault's file and key, each with whether it is surely gone."""
-    if not home.layout.vault_backups.is_dir():
+    if not is_dir(home.layout.vault_backups):
         return {}
     backups, settings = Backups(home.layout.vault_backups), home.config.backup
     root = Path(realpath(home.layout.root / settings.to))
@@ -171,7 +172,7 @@ def _is_gone(file: Path, folder: Path) -> bool:
 
 def _unrecorded_backup(home: Home) -> LastBackup | None:
     """Find a backup by release 0.3.0, which left no record, beside the newest backup of the vault."""
-    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
+    sets = Backups(home.layout.vault_backups).sets() if is_dir(home.layout.vault_backups) else []
     for root in dict.fromkeys(one.path.parent.parent for one in reversed(sets)):
         for backup in BackupFolder(root, root / "keys").backups()[-1:]:
             return LastBackup("member", str(backup), key_hashes(backup / "home"))

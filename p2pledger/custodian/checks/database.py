@@ -11,6 +11,7 @@ from p2pledger.custodian.service.database import bucket_of, custodian_of, open_t
 from p2pledger.custodian.two_machines.machines import require_same_records
 from p2pledger.home.batch_sync import file_system_of
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists
 from p2pledger.node.home.disk_space import SCARCE, free_bytes
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.records.objects.store_ids import is_bare_mount_point
@@ -72,7 +73,7 @@ async def check_disk_space(home: Home, _ledger: LedgerClient | None, _now_ms: in
 
 
 def _is_on_nodes_disk(home: Home) -> bool:
-    has_node = not home.config.vault.own_node and home.data.exists()
+    has_node = not home.config.vault.own_node and exists(home.data)
     return has_node and home.data.stat().st_dev == home.layout.root.stat().st_dev
 
 

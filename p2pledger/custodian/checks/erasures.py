@@ -14,6 +14,7 @@ from p2pledger.custodian.erasure.steps import ErasureFiles
 from p2pledger.custodian.service.database import custodian_of, office_location, open_tables
 from p2pledger.health.records.erasure import Erasure
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists, is_dir
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.records.objects.store_ids import has_doubtful_certificate, register_of
 from p2pledger.records.objects.volumes import marked_volumes
@@ -26,7 +27,7 @@ async def check_erasures(home: Home, ledger: LedgerClient | None, _now_ms: int) 
     health, unfinished = Checkup(home.card.name), list[Erasure]()
     if home.organisation_keys is None or home.founding.application:
         return health
-    if home.layout.vault_backups.is_dir():
+    if is_dir(home.layout.vault_backups):
         await trio.to_thread.run_sync(_check_off_site_copy, health, home, abandon_on_cancel=True)
     await trio.to_thread.run_sync(_check_removed_stores, health, home, abandon_on_cancel=True)
     # Other checks report a chain or a database that cannot be asked.
@@ -48,7 +49,7 @@ def _check_removed_stores(health: Checkup, home: Home) -> None:
 
 def _check_off_site_copy(health: Checkup, home: Home) -> None:
     backups = Backups(home.layout.vault_backups)
-    if backups.copy_due.exists():
+    if exists(backups.copy_due):
         # Without keys kept apart, no copy depended on the destroyed ones, and `erase run` has told its operator.
         (health.fail if home.config.vault.auto_erase or backups.has_keys_apart() else health.note)(
             "an erasure has made the vault in all off-site copies of its backups unreadable",

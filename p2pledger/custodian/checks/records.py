@@ -23,6 +23,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.home.home import Home, load_seed
 from p2pledger.home.home_lock import holder_of
+from p2pledger.home.paths import glob, is_dir
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.durations import DAY_MS
@@ -145,7 +146,7 @@ async def _check_standing(health: Checkup, home: Home, ledger: LedgerClient) -> 
 
 async def _check_service(health: Checkup, home: Home) -> None:
     lock = home.layout.vault_lock
-    locks = list(lock.parent.glob(f"{lock.stem}*{lock.suffix}"))
+    locks = list(glob(lock.parent, f"{lock.stem}*{lock.suffix}"))
     if lock in locks and holder_of(lock) is not None:
         health.findings += await reader_checks.silent_vault(home)
     if any(holder_of(one) is not None for one in locks):
@@ -165,7 +166,7 @@ async def _check_service(health: Checkup, home: Home) -> None:
 
 
 def _check_backups(health: Checkup, home: Home, now_ms: int) -> None:
-    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
+    sets = Backups(home.layout.vault_backups).sets() if is_dir(home.layout.vault_backups) else []
     days = (now_ms - sets[-1].created_ms) // DAY_MS if sets else None
     if days is None or days > BACKUP_DAYS_MAX:
         reason = "its vault has no backup" if days is None else f"its vault's newest backup is {days} days old"

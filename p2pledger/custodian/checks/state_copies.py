@@ -12,6 +12,7 @@ from p2pledger.custodian.checks.checkup import Checkup
 from p2pledger.custodian.node_client import home_copy_keys
 from p2pledger.custodian.two_machines.account_key import key_in_folder
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists, glob, is_dir
 from p2pledger.primitives.errors import StoreError
 from p2pledger.records.judge.copy_file import CopyFile
 from p2pledger.records.judge.sampling import differing_rows
@@ -27,7 +28,7 @@ _COMPARE_S = 10.0
 async def check_state_copies(home: Home, ledger: LedgerClient | None, now_ms: int) -> Checkup:
     """Check the copies in a home directory."""
     health = Checkup(home.card.name)
-    if home.organisation_keys is not None and (home.layout.root / FOLDER).is_dir():
+    if home.organisation_keys is not None and is_dir(home.layout.root / FOLDER):
         await CopyCheck(health, home, ledger, now_ms).folder(home.layout.root, home_copy_keys(home))
     return health
 
@@ -44,14 +45,14 @@ class CopyCheck:
     async def folder(self, root: Path, keys: StoreKeys) -> None:
         """Check the copy of each process that uses a home directory or a gateway's folder."""
         async with trio.open_nursery() as nursery:
-            for locks in sorted((root / FOLDER).glob(lock_folder(Path("*.db")).name)):  # A copy that fails is deleted.
+            for locks in sorted(glob(root / FOLDER, lock_folder(Path("*.db")).name)):  # A copy that fails is deleted.
                 nursery.start_soon(self._copy, locks.with_suffix(".db"), keys)
 
     async def _copy(self, path: Path, keys: StoreKeys) -> None:
         try:
             if not FileLocks(path).is_held(LOCK):  # A stopped service's copy is checked by its node at the next start.
                 return
-            if not path.exists():
+            if not exists(path):
                 self.health.fail(
                     f"{path} is missing, so its service stops reading when the nodes fail",
                     "if it is not back within a minute, look for state_copy_failed in the service's log",

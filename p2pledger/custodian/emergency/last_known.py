@@ -24,6 +24,7 @@ from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.queries import custodian_of
 from p2pledger.home.change_mark import last_change
 from p2pledger.home.home import Home
+from p2pledger.home.paths import glob, is_dir
 from p2pledger.node.storage.state_store import LmdbStateSnapshot
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, StoreError
 from p2pledger.records.judge.chain_judge import consents_in, decide_by_rule
@@ -58,7 +59,7 @@ class LastKnownState:
     def of(home: Home) -> "LastKnownState":
         """Return what a member's home knows. Raises ConfigError."""
         tables = database.open_tables(home, database.custodian_of(home))
-        changed, node_state = last_change(home.layout) or 0, partial(_node_state, home) if home.state.is_dir() else None
+        changed, node_state = last_change(home.layout) or 0, partial(_node_state, home) if is_dir(home.state) else None
         return LastKnownState(home.layout.root / FOLDER, home_copy_keys(home), tables, changed, node_state)
 
     def check_opening(self, pid: bytes, person: PersonKeys, now_ms: int, linked: Sequence[bytes] = ()) -> bool:
@@ -91,7 +92,7 @@ class LastKnownState:
     def _newest_first(self) -> dict[Path, int]:
         """Return the height of each full copy."""
         heights = dict[Path, int]()
-        for path in self.folder.glob("*.db"):
+        for path in glob(self.folder, "*.db"):
             with suppress(StoreError), closing(CopyFile(path, self.keys, "ro")) as file:
                 if file.progress.fill_from is None:
                     heights[path] = file.progress.height

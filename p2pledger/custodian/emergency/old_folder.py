@@ -12,6 +12,7 @@ from pathlib import Path
 from p2pledger.custodian.emergency.journal import ORGANISATION, Journal
 from p2pledger.custodian.file_import import import_files, read_old, remove_files
 from p2pledger.home.files import make_folder, put_private, sync_folder
+from p2pledger.home.paths import exists, glob, is_dir
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.emergency import read_capsule
@@ -25,10 +26,10 @@ _CONFLICTS = "conflicting-openings"
 def import_folder(folder: Path, store: Store) -> None:
     """Move whatever the folder has into the store. Blocks, and raises StoreError or ConfigError."""
     import_files(folder / "capsules", "[0-9a-f]{32}", store, _keep_capsules)
-    if not (folder / "openings").is_dir() and not (folder / "anchored").exists():
+    if not is_dir(folder / "openings") and not exists(folder / "anchored"):
         return
     anchored = (read_old(folder / "anchored") or b"").strip()  # If it is damaged, the chain reports the duplicates.
-    paths = [path for path in folder.glob("openings/*") if re.fullmatch("[0-9]+", path.name)]
+    paths = [path for path in glob(folder, "openings/*") if re.fullmatch("[0-9]+", path.name)]
     entries = {int(path.name): data for path in paths if (data := read_old(path)) is not None}
     parted = Journal(store).adopt(ORGANISATION, entries, int(anchored) if anchored.isdigit() else 0)
     keep_conflicts(folder, {number: entries[number] for number in parted})
@@ -46,7 +47,7 @@ def keep_conflicts(folder: Path, entries: Mapping[int, bytes]) -> None:
 
 def conflicts_in(folder: Path) -> list[Path]:
     """Return the files of `keep_conflicts`."""
-    return sorted(folder.glob(f"{_CONFLICTS}/[0-9]*"))
+    return sorted(glob(folder, f"{_CONFLICTS}/[0-9]*"))
 
 
 def _keep_capsules(rows: Rows, files: Mapping[str, bytes]) -> None:

@@ -33,6 +33,7 @@ from p2pledger.custodian.service.database import Tables, custodian_of, open_lock
 from p2pledger.health import state_keys
 from p2pledger.health.records.erasure import ErasedPart, Erasure
 from p2pledger.home.home import Home
+from p2pledger.home.paths import glob, is_dir
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, StoreError, Unavailable
 from p2pledger.records.objects.replicas import Replicas
@@ -141,7 +142,7 @@ async def _erased(ledger: LedgerClient, home: Home, batches: Collection[bytes]) 
 
 
 def _erased_in_home(home: Home, checkpoint: int) -> list[ErasedPart] | None:
-    if not home.state.is_dir():
+    if not is_dir(home.state):
         return None
     with home_state(home) as snapshot:
         if snapshot.height < checkpoint:
@@ -226,7 +227,7 @@ class ErasureRepeater:
         recheck = partial(recheck_vault, self.node.ledger, home, self.vault, self.replicas, is_thorough=False)
         if not tables.is_shared:
             return await recheck()
-        if home.state.is_dir() or any(home.layout.vault_backups.glob("*")):
+        if is_dir(home.state) or any(glob(home.layout.vault_backups, "*")):
             return await self._noted(await recheck())
         with suppress(LockBusy):
             async with tables.locks.hold(_CHECKED, wait_s=0):

@@ -52,6 +52,7 @@ from p2pledger.health.records.erasure import (
     decode_erasure,
 )
 from p2pledger.health.threshold.capsule import CAPSULE_BYTES_MAX, check_capsule
+from p2pledger.home.paths import exists
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import BoxKey, Domain, SigningKey, sha256, signed_bytes, verify
@@ -390,7 +391,7 @@ def _folders_to_renew(affected: Sequence[BackupSet], backups: Backups) -> list[s
     """
     sets = backups.sets()
     newest = {one.folder: one for one in sets}
-    return [one.folder for one in affected if newest[one.folder] == one and (one.path.exists() or one == sets[-1])]
+    return [one.folder for one in affected if newest[one.folder] == one and (exists(one.path) or one == sets[-1])]
 
 
 def require_no_last_copy(affected: Sequence[BackupSet], vault: Vault, backups: Backups) -> None:

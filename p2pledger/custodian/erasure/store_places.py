@@ -5,6 +5,7 @@ from pathlib import Path
 
 from p2pledger.custodian.service.database import bucket_of
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists, glob, is_file
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.objects import store_ids
 
@@ -73,7 +74,7 @@ class StorePlace:
             )
 
     def _require_no_earlier_bucket(self) -> None:
-        if not self.home.config.vault.store and (register := self.home.layout.bucket_ids).exists():
+        if not self.home.config.vault.store and exists(register := self.home.layout.bucket_ids):
             raise Unavailable(
                 "this home has used a bucket, which may still have these records, but vault.store is not set. Set it "
                 f"as for the vault service. If you have left that bucket, destroy it, and delete {register}"
@@ -105,4 +106,4 @@ class StorePlace:
 
 def has_objects(folder: Path) -> bool:
     """Return whether a store in or below a folder has a record."""
-    return any(path.is_file() for path in folder.glob("**/objects/**/*"))
+    return any(is_file(path) for path in glob(folder, "**/objects/**/*"))

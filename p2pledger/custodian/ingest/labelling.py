@@ -53,6 +53,7 @@ from p2pledger.health.fhir.sensitivity import Label, by_reason, marks, plain, re
 from p2pledger.health.fhir.spans import ExtractedResource
 from p2pledger.health.fhir.table_files import TableFile
 from p2pledger.health.records.commitments import FHIR_JSON
+from p2pledger.home.paths import exists, is_dir, is_file
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
@@ -162,7 +163,7 @@ class LabellingPolicy:
     def of_folder(folder: Path) -> "LabellingPolicy":
         """Load a `labels` folder, if it exists. Raises InvalidInput for a file that is not a table or the program."""
         paths = {name: label_path(folder, name) for name in label_names(folder)}
-        for path in (one for one in paths.values() if not one.is_file()):
+        for path in (one for one in paths.values() if not is_file(one)):
             raise _not_a_table(path)
         return LabellingPolicy.of_files({name: _content(path) for name, path in paths.items()}, folder)
 
@@ -307,8 +308,8 @@ def _line(item: ExtractedResource) -> bytes:
 
 def label_names(folder: Path) -> list[str]:
     """Return the names of the files that make up a folder's policy, such as `labels/own.csv`."""
-    inside = [path.name for path in folder.iterdir() if not path.name.startswith(".")] if folder.is_dir() else []
-    return [*(_INSIDE + name for name in sorted(inside)), *(x for x in _BESIDE if folder.with_name(x).exists())]
+    inside = [path.name for path in folder.iterdir() if not path.name.startswith(".")] if is_dir(folder) else []
+    return [*(_INSIDE + name for name in sorted(inside)), *(x for x in _BESIDE if exists(folder.with_name(x)))]
 
 
 def label_path(folder: Path, name: str) -> Path:

@@ -32,6 +32,7 @@ from p2pledger.health.fhir.subjects import SEVERAL, PatientResolver, Subjects, a
 from p2pledger.health.fhir.xml_text import looks_like_xml
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.health.records.versions import Change
+from p2pledger.home.paths import exists, glob, is_dir, is_file
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
@@ -223,23 +224,23 @@ class Charts:
 
     def _files_in(self, paths: Sequence[Path]) -> Iterator[Path]:
         for path in paths:
-            if not path.exists():
+            if not exists(path):
                 raise InvalidInput(f"{path} does not exist")
-            if not path.is_dir():
+            if not is_dir(path):
                 yield path
                 continue
-            found = sorted(path.rglob("*"))
-            if not any(_FHIR_FILE.search(one.name) or _is_cda(one) for one in found if one.is_file()):
+            found = sorted(glob(path, "**/*"))
+            if not any(_FHIR_FILE.search(one.name) or _is_cda(one) for one in found if is_file(one)):
                 raise InvalidInput(
                     f"{path} has no file that ends in .json, .ndjson or .jsonl, with or without .gz, "
                     "and no CDA document that ends in .xml"
                 )
             for one in found:
-                if one.is_file() and ((_FHIR_FILE.search(one.name) and _has_resources(one)) or _is_cda(one)):
+                if is_file(one) and ((_FHIR_FILE.search(one.name) and _has_resources(one)) or _is_cda(one)):
                     yield one
-                elif one.is_file():
+                elif is_file(one):
                     self.leave_out("a file without FHIR resources", str(one))
-                elif one.is_symlink() or not one.is_dir():
+                elif one.is_symlink() or not is_dir(one):
                     self.leave_out("a link or device, which is not followed", str(one))
 
     def _take(self, name: str, seen: FileItem) -> None:

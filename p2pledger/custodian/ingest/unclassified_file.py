@@ -13,6 +13,7 @@ from p2pledger.health.fhir.code_systems import TAG, TEXT
 from p2pledger.health.fhir.code_tables import UNDECIDED
 from p2pledger.health.fhir.own_tables import table_rows
 from p2pledger.home.files import put_private, sync_folder
+from p2pledger.home.paths import exists
 from p2pledger.primitives.text import text_of
 from p2pledger.records.audit import csv_table
 
@@ -41,7 +42,7 @@ def add_rows(
 
     `in_force` is the content that all machines use, which may be newer than this one's file.
     """
-    data = path.read_bytes() if in_force is None and path.exists() else in_force
+    data = path.read_bytes() if in_force is None and exists(path) else in_force
     text = text_of(data, str(path), _BYTES_MAX) if data else ""
     rows = [cells for _, cells in table_rows(text, path.name)] if text else []
     listed = {UnknownCode(system, code) for system, code, _ in rows}

@@ -11,6 +11,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.denials import Denial, denials_of
 from p2pledger.health.enrolment.decisions import consents_of
 from p2pledger.health.identity.directory import identity_of
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sdk.connector import Connector
 from p2pledger.state.view import StateView
@@ -32,7 +33,7 @@ def _names_ids(denial: Denial) -> bool:
 def fetch_restricting_by_id(connection: Connector) -> list[bytes]:
     """Wait until the home's node has a fresh state, and return the patients whose restrictions depend on FHIR ids."""
     home, wallet = connection.home(), connection.organisation()
-    if not home.state.is_dir():
+    if not is_dir(home.state):
         raise InvalidInput("only a node's state lists the patients' restrictions; run this in your node's home")
     connection.ask(wallet.account, lambda ledger: wait_for_fresh_state(ledger, home))
     with home_state(home) as state:

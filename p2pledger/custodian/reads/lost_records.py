@@ -23,6 +23,7 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
 from p2pledger.health.records.versions import decode_version
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.records.vault import Vault
@@ -209,7 +210,7 @@ async def is_replaced(ledger: LedgerClient, ref: RecordRef) -> bool:
 def accepted_as_lost(home: Home) -> set[str]:
     """Return the ids, in hexadecimal, of the batches that `member losses --accept` has given up."""
     file = home.layout.lost_batches
-    return set(file.read_text(errors="replace").split()) if file.exists() else set()
+    return set(file.read_text(errors="replace").split()) if exists(file) else set()
 
 
 def share_accepted(tables: Tables, accepted: set[str]) -> None:

@@ -14,6 +14,7 @@ from p2pledger.custodian.staff.redo_log import RedoLog
 from p2pledger.home.files import make_private_folder
 from p2pledger.home.home import Home
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import exists
 from p2pledger.home.store_settings import Location, Server
 from p2pledger.primitives.codec import encode
 from p2pledger.records import batch_rows
@@ -127,7 +128,7 @@ def tables_beside(folder: Path, custodian: Custodian | None = None) -> Tables:
 
     That is the store of the home around the folder, or else a file in the folder. Raises ConfigError or StoreError.
     """
-    if Layout(folder.parent).genesis.exists():
+    if exists(Layout(folder.parent).genesis):
         keys = os.environ.get("P2PLEDGER_ORGANISATION_KEYS")
         home = Home.load(folder.parent, os.environ, organisation_keys=Path(keys) if keys else None)
         return open_tables(home, custodian or custodian_of(home))

@@ -22,6 +22,7 @@ from typing import NamedTuple
 import structlog
 
 from p2pledger.home.files import make_folder, put_private, sync_folder, write_failure
+from p2pledger.home.paths import exists
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.records.objects.bucket import BucketStore
@@ -67,7 +68,7 @@ class _LocalNotes:
 
     def note_names(self, folder: str) -> list[str]:
         with self._on_disk():
-            return os.listdir(self.root / folder) if (self.root / folder).exists() else []
+            return os.listdir(self.root / folder) if exists(self.root / folder) else []
 
     def read_note(self, name: str) -> bytes | None:
         with self._on_disk(), suppress(FileNotFoundError):

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO
 from zipfile import BadZipFile, ZipFile
 
+from p2pledger.home.paths import glob, is_dir, is_file
 from p2pledger.primitives.errors import InvalidInput
 
 Progress = Callable[[str, int, int], None]
@@ -95,7 +96,7 @@ class ReleaseFile:
 
 def files_in(source: Path, progress: Progress) -> Iterator[ReleaseFile]:
     """Yield the files in an archive or a folder, including those in the folder's archives. Raises InvalidInput."""
-    for path in sorted(one for one in source.rglob("*") if one.is_file()) if source.is_dir() else [source]:
+    for path in sorted(one for one in glob(source, "**/*") if is_file(one)) if is_dir(source) else [source]:
         try:
             if path.suffix.lower() != ".zip":
                 yield ReleaseFile(source, path, "", path.stat().st_size, progress)

@@ -15,6 +15,7 @@ from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables, custodia
 from p2pledger.home.files import create_private
 from p2pledger.home.home import Home
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import exists
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unavailable
@@ -46,10 +47,10 @@ def machine_id(tables: Tables) -> bytes:
     """Return the id of the folder that has opened these tables. A copy of the folder has another."""
     path = Layout(tables.location.file.parent).machine_id
     try:
-        if not path.exists():
+        if not exists(path):
             create_private(path, secrets.token_hex(16).encode() + b"\n")
     except StoreError:
-        if not path.exists():  # Otherwise another process was faster.
+        if not exists(path):  # Otherwise another process was faster.
             raise
     try:
         with path.open("rb") as file:

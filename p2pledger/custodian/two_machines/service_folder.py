@@ -18,6 +18,7 @@ from p2pledger.home.config import AUTO_ERASE, OWN_KEYS, Address, Config
 from p2pledger.home.files import make_folder, sync_folder, write_new
 from p2pledger.home.home import Home
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import is_file
 from p2pledger.home.settings_editor import toml_text
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.service.database.marker import MARKER
@@ -76,7 +77,7 @@ def _write(home: Home, layout: Layout, nodes: Sequence[Address]) -> None:
         write_new(path, seed.hex().encode() + b"\n", 0o600)
     public = source.certificate, source.card, source.genesis, source.joins, source.passages, source.address_book
     for path in (*public, source.root / MARKER, source.medicine_names, *_named_in_settings(home)):
-        if path.is_file():
+        if is_file(path):
             copy = layout.root / path.relative_to(source.root)
             make_folder(copy.parent)
             write_new(copy, path.read_bytes(), 0o600)

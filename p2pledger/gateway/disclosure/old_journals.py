@@ -32,6 +32,7 @@ from p2pledger.gateway.disclosure.leases.chains import EndedLease
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.health.access.leases import LeaseClose
 from p2pledger.home.files import read_bounded, sync_folder
+from p2pledger.home.paths import exists, is_dir
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import InvalidInput, Rejected, StoreError, UnusableStore
@@ -50,10 +51,10 @@ _log = structlog.get_logger()
 def import_journals(folder: Path, store: Store, staff_keys: StaffKeys) -> None:
     """Move the contents of a gateway's old journal folders into its store. Raise StoreError."""
     try:
-        journals = sorted(path for path in folder.iterdir() if _FOLDER.fullmatch(path.name) and path.is_dir())
+        journals = sorted(path for path in folder.iterdir() if _FOLDER.fullmatch(path.name) and is_dir(path))
         with ExitStack() as stack:
             paths = [journal / _DATABASE for journal in journals]
-            databases = [stack.enter_context(_OldDatabase.locked(path)) for path in paths if path.exists()]
+            databases = [stack.enter_context(_OldDatabase.locked(path)) for path in paths if exists(path)]
             for database in databases:
                 database.move_details(store, SecretBox(staff_keys.details_key()))
                 database.move_leases(store)
@@ -162,7 +163,7 @@ class _OldDatabase:
 
 
 def _files(journals: Sequence[Path], part: str, suffix: str) -> list[Path]:
-    paths = (path for journal in journals if (journal / part).is_dir() for path in (journal / part).iterdir())
+    paths = (path for journal in journals if is_dir(journal / part) for path in (journal / part).iterdir())
     return sorted(path for path in paths if re.fullmatch(_HEX + suffix, path.name))
 
 

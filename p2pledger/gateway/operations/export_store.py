@@ -25,6 +25,7 @@ from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.imported import is_first_import, remove_imported
 from p2pledger.gateway.operations.export_files import LIFETIME_S, MANIFEST_FILE, NO_SPACE, REQUEST_FILE, ExportLimits
+from p2pledger.home.paths import exists, glob
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import ConfigError, Rejected, StoreError
@@ -244,7 +245,7 @@ class ExportStore:
         Such files remain after an import, after a move of the store, and after a restore of the database.
         """
         with _as_store_error():
-            names = [*self._own.names()] if self._own_root.exists() else []
+            names = [*self._own.names()] if exists(self._own_root) else []
             known = {item.value for item in self._items(_OBJECTS)} if names else set()
             for name in names:
                 if self.shared is not None and name in known:
@@ -276,7 +277,7 @@ class ExportStore:
     def _places(self) -> list[ObjectStore]:
         """Return where files can be: the gateway's own folder may have some that are yet to be moved."""
         with _as_store_error():
-            own: list[ObjectStore] = [self._own] if self._own_root.exists() else []
+            own: list[ObjectStore] = [self._own] if exists(self._own_root) else []
         return own if self.shared is None else [*own, self.shared]
 
     @property
@@ -293,17 +294,17 @@ class ExportStore:
     def import_old_jobs(self) -> None:
         """Move each job's folder into the stores. Its files stay encrypted as they are, since we lack their keys."""
         with _as_store_error():
-            for folder in sorted((self.folder / _FOLDER).glob("*-*-*")):
+            for folder in sorted(glob(self.folder / _FOLDER, "*-*-*")):
                 if found := _OLD_JOB.fullmatch(folder.name):
                     self._import_job(folder, found[3].encode(), JobState(found[2], int(found[1]), b"", found[3]))
                     remove_imported(folder)
 
     def _import_job(self, folder: Path, row: bytes, state: JobState) -> None:
         """Import a job. Of an unfinished one only the request is kept, from which it runs again."""
-        is_finished, request = (folder / MANIFEST_FILE).exists(), folder / REQUEST_FILE
+        is_finished, request = exists(folder / MANIFEST_FILE), folder / REQUEST_FILE
         paths = [path for path in folder.iterdir() if is_finished and path != request]
         files = {path.name: (sha256(path.read_bytes()), path.stat().st_size) for path in paths}
-        state = replace(state, request=request.read_bytes() if request.exists() else b"", is_finished=is_finished)
+        state = replace(state, request=request.read_bytes() if exists(request) else b"", is_finished=is_finished)
         with self.store.transaction() as rows:
             if (is_finished or state.request) and is_first_import(rows, f"export {row.decode()}"):
                 _enter_files(rows, row, state, files)

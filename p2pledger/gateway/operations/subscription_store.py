@@ -19,6 +19,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.imported import is_first_import, remove_imported
 from p2pledger.home.files import read_bounded
+from p2pledger.home.paths import glob
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_members
@@ -132,13 +133,13 @@ class SubscriptionStore:
 def import_subscriptions(folder: Path, store: Store) -> None:
     """Move the files in `subscriptions/` into the store. An unreadable one stays, and does not stop the gateway."""
     old = folder / "subscriptions"
-    found = {path: one for path in old.glob("*.json") if (one := _read(path)) is not None}
+    found = {path: one for path in glob(old, "*.json") if (one := _read(path)) is not None}
     if found:
         with store.transaction() as rows:
             for one in found.values():
                 if is_first_import(rows, f"subscription {one.id}"):
                     rows.put(_TABLE, _row(one))
-    remove_imported(*found, *old.glob(f"*.{'[0-9a-f]' * 8}"))  # A crash may have left temporary files.
+    remove_imported(*found, *glob(old, f"*.{'[0-9a-f]' * 8}"))  # A crash may have left temporary files.
     with suppress(OSError):
         old.rmdir()
 

@@ -16,6 +16,7 @@ from botocore.session import Session
 
 from p2pledger.gateway.config import AwsSection
 from p2pledger.gateway.upstream.renewal import Renewal
+from p2pledger.home.paths import is_file
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.service.http.outgoing import Outgoing
 
@@ -37,7 +38,7 @@ class AwsSignature(httpx2.Auth):
         if not self._region:
             raise ConfigError("overlay.upstream does not name an AWS region; set overlay.aws.region")
         self._file = folder / settings.credentials if settings.credentials else None
-        if self._file is not None and not self._file.is_file():
+        if self._file is not None and not is_file(self._file):
             raise ConfigError(f"overlay.aws.credentials: {self._file} does not exist")
         self._keys: Renewal[Any] = Renewal(self._fetch)
 

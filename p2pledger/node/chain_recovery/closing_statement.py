@@ -17,6 +17,7 @@ from p2pledger.engine.ports import PutJournal
 from p2pledger.execution.plain import PlainApplication
 from p2pledger.home.founding_files import bytes_of, fields_of
 from p2pledger.home.home import Home, RemoteConsensusKey
+from p2pledger.home.paths import exists
 from p2pledger.node.application import rules_of
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.node.home.stores import closing_mark
@@ -57,7 +58,7 @@ def close(home: Home) -> ClosingStatementFile:
             f"this chain runs the application {home.founding.application!r}, and only a chain of the health "
             "application or of a PlainApplication can be recovered. Nothing was closed"
         )
-    if home.layout.ended.exists():
+    if exists(home.layout.ended):
         raise ConfigError(
             "this node has left the validator set and its consensus key is erased, so it has nothing to close. If "
             "the member has moved to another machine, close there; if not, create a home for the new chain with "

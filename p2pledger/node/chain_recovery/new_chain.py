@@ -31,6 +31,7 @@ from p2pledger.home.files import sync_folder
 from p2pledger.home.home import Home, existing_home, load_founding, load_seed
 from p2pledger.home.home_lock import exclusive_lock
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import exists
 from p2pledger.network.certificates import check_certificate as check_transport
 from p2pledger.node.application import load_rules, rules_of
 from p2pledger.node.chain_recovery import state_handover
@@ -187,12 +188,12 @@ def sign(
         )
     blocks, rows = state_handover.read(file, genesis.continues.chain)
     layout = Layout(existing_home(root), organisation_keys)
-    if layout.genesis.exists() and load_founding(layout).application != genesis.application_name:
+    if exists(layout.genesis) and load_founding(layout).application != genesis.application_name:
         raise InvalidInput("the new genesis names a different application than the old chain ran: do not sign")
     rules = rules_for(genesis, layout)
     _check_state(genesis, rows, rules)
     lines = state_handover.read_lines(file, rules, genesis, rows)
-    if layout.genesis.exists():
+    if exists(layout.genesis):
         _check_by_own_ledger(Home.load(root, os.environ, organisation_keys=organisation_keys), genesis, blocks, lines)
     return sign_as_member(root, genesis, organisation_keys)
 
@@ -238,13 +239,13 @@ def install(
     _check_state(genesis, rows, rules)
     state_handover.read_lines(file, rules, genesis, rows)
     with exclusive_lock(layout.lock):
-        if layout.genesis.exists():
+        if exists(layout.genesis):
             installed = load_founding(layout)
             if installed.chain == genesis.chain:
                 return installed
             _check_old_chain_closed(layout, installed.chain, genesis)
         for path in _old_chain_paths(layout, genesis.continues.chain):
-            if path.exists():
+            if exists(path):
                 _set_aside(path, genesis.continues.chain)
         _adopt_current_account_key(layout, genesis)
         state_handover.keep(file, layout)
@@ -271,7 +272,7 @@ def _check_old_chain_closed(layout: Layout, installed: ChainId, genesis: NextGen
 
 def _adopt_current_account_key(layout: Layout, genesis: NextGenesis) -> None:
     """If the account key was rotated and the new member card has the newer key, make that the home's only one."""
-    if layout.account_now.exists():
+    if exists(layout.account_now):
         present = SigningKey(load_seed(layout.account_now)).public
         if any(card.account == present for card in genesis.cards):
             layout.account_now.replace(layout.key("account"))

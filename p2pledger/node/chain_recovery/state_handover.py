@@ -24,6 +24,7 @@ from p2pledger.execution.logs import log_format_of
 from p2pledger.home.files import sync_folder
 from p2pledger.home.home import Home
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import exists
 from p2pledger.node.maintenance.line_files import LogLines, write_lines
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.node.maintenance.snapshot import ROWS_EACH, Rows
@@ -124,7 +125,7 @@ def is_kept(layout: Layout, chain: ChainId) -> bool:
     """Return whether the home directory holds the state handover file of this old chain, and not of an
     earlier chain.
     """
-    if not kept_in(layout).exists():
+    if not exists(kept_in(layout)):
         return False
     try:
         head = next(_parts(kept_in(layout)), None)
@@ -136,7 +137,7 @@ def is_kept(layout: Layout, chain: ChainId) -> bool:
 def keep(file: Path, layout: Layout) -> None:
     """Copy the state handover file into a home directory durably. Raises InvalidInput if the copy fails."""
     target = kept_in(layout)
-    if file.exists() and target.exists() and file.samefile(target):
+    if exists(file) and exists(target) and file.samefile(target):
         return
     temporary = target.with_name(target.name + ".new")
     try:

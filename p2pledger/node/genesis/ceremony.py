@@ -59,6 +59,7 @@ from p2pledger.home.home import (
     write_node_keys,
 )
 from p2pledger.home.layout import ORGANISATION_KEY_NAMES, Layout
+from p2pledger.home.paths import exists
 from p2pledger.network.certificates import check_certificate, make_certificate
 from p2pledger.node.application import absolute, load_application, name_of
 from p2pledger.primitives import limits
@@ -116,7 +117,7 @@ def init_member(
     keys, or if the name, kind or organisation id is invalid.
     """
     layout = Layout(root, organisation_keys)
-    if layout.keys.exists() or layout.keys.is_symlink():
+    if exists(layout.keys) or layout.keys.is_symlink():
         raise InvalidInput(f"{root} already holds keys; a second member needs a second home")
     if organisation_keys and any(os.path.lexists(layout.key(each)) for each in ORGANISATION_KEY_NAMES):
         raise InvalidInput(f"{layout.office} already holds an organisation's keys")
@@ -136,7 +137,7 @@ def init_observer(root: Path, name: str, genesis: SignedGenesis) -> SignedCard:
     """
     layout = Layout(root)
     check_founding(genesis)
-    if layout.keys.exists() or layout.keys.is_symlink():
+    if exists(layout.keys) or layout.keys.is_symlink():
         raise InvalidInput(f"{root} already holds keys; an observer needs a home of its own")
     keys = MemberKeys.generate()
     signed = _signed_card(keys, name, "agency", None)
@@ -172,7 +173,7 @@ def init_machine(root: Path, member: Card, organisation_keys: Path) -> SignedCar
     ConfigError if they cannot be read.
     """
     layout, own = Layout(root), load_organisation_keys(Layout(root, organisation_keys))
-    if layout.keys.exists() or layout.keys.is_symlink():
+    if exists(layout.keys) or layout.keys.is_symlink():
         raise InvalidInput(f"{root} already holds keys; a new machine needs a new home")
     if (own.account.public, own.box.public) != (member.account, member.box):
         raise InvalidInput(f"{organisation_keys} does not hold the keys on the card of {member.name!r}")
@@ -271,7 +272,7 @@ def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -
             f"the genesis does not list this node: node key {keys.node.public.hex()} is not among its members. To "
             "join an existing chain, use 'p2pledger node join'"
         )
-    if layout.genesis.exists():
+    if exists(layout.genesis):
         raise InvalidInput(_why_not_again(layout, founding))
     write_new(layout.genesis, encode(signed))
     if joins:
@@ -328,7 +329,7 @@ def create_consortium(
     """
     if not 1 <= len(members) <= limits.VALIDATORS_MAX:
         raise InvalidInput(f"{len(members)} members were requested, but a consortium has 1 to {limits.VALIDATORS_MAX}")
-    if folder.exists() and any(folder.iterdir()):
+    if exists(folder) and any(folder.iterdir()):
         raise InvalidInput(f"{folder} is not empty; a consortium needs a new folder")
     check_names_differ([member for member, _ in members])
     settings = parse_parameters(parameters or {})

@@ -16,6 +16,7 @@ from pathlib import Path
 from p2pledger.home.config import AUTO_ERASE, OWN_KEYS, VAULT_DEFAULTS
 from p2pledger.home.files import make_folder, sync_folder
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists, glob, is_dir, is_file
 from p2pledger.home.store_settings import Location
 from p2pledger.node.application import rules_of
 from p2pledger.node.home.backup_mark import BackupMark, mark_as_copy
@@ -93,9 +94,9 @@ def _copy_and_verify(
 ) -> HomeCopy:
     began, began_ms = time.monotonic(), int(time.time() * 1000)
     partial = folder.with_name(f"{folder.name}.partial")
-    if folder.exists():
+    if exists(folder):
         raise InvalidInput(f"{folder} exists already: name a new folder for each backup")
-    if partial.exists() and any(partial.iterdir()) and not (partial / "data" / "state").is_dir():
+    if exists(partial) and any(partial.iterdir()) and not is_dir(partial / "data" / "state"):
         raise InvalidInput(f"{partial} is in the way, and is not from an interrupted backup: name another folder")
     shutil.rmtree(partial, ignore_errors=True)
     make_folder(partial)
@@ -105,7 +106,7 @@ def _copy_and_verify(
         _copy(home, partial, pace)
         if database is not None:  # It comes after the files, so that it has whatever was imported from them meanwhile.
             copy_to_file(database, partial / database.file.name, progress)
-        size = sum(path.stat().st_size for path in partial.rglob("*") if path.is_file())
+        size = sum(path.stat().st_size for path in glob(partial, "**/*") if is_file(path))
         proven = prove_copy(partial, progress)
         if not home.founding.application:
             mark_as_copy(partial / home.layout.office_tables.name, BackupMark(proven.height, began_ms))
@@ -138,21 +139,21 @@ def _named_in_settings(home: Home) -> list[Path]:
     config, root = home.config, home.layout.root.absolute()
     named = config.vault.staff, *config.service_files
     paths = (Path(normpath(root / one)) for one in named)
-    return [path.relative_to(root) for path in paths if path.is_relative_to(root) and path.is_file()]
+    return [path.relative_to(root) for path in paths if path.is_relative_to(root) and is_file(path)]
 
 
 def _copy(home: Home, target: Path, pace: Callable[[int], None]) -> None:
     copied(home.state, target / "data" / "state", pace)
     copy_ledger(home.ledger, target / "data" / "ledger", pace)
-    if home.releases.exists():
+    if exists(home.releases):
         copied(home.releases, target / "data" / "releases", pace)
     root = home.layout.root
     for file in _named_in_settings(home):
         make_folder((target / file).parent)
         shutil.copy2(root / file, target / file)
-    certificates = [path.name for path in root.glob("*.pem")]
+    certificates = [path.name for path in glob(root, "*.pem")]
     for name in (*certificates, *KEPT):  # the sign floor comes last, so that it covers everything in the copied stores
-        if (root / name).is_dir():
+        if is_dir(root / name):
             shutil.copytree(root / name, target / name, dirs_exist_ok=True)
-        elif (root / name).exists():
+        elif exists(root / name):
             shutil.copy2(root / name, target / name)

@@ -9,6 +9,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import StoreError
 from p2pledger.service.database.restores import UNKNOWN_AGE, BackupMark
 
@@ -18,7 +19,7 @@ __all__ = ["UNKNOWN_AGE", "BackupMark", "mark_as_copy", "mark_if_never_marked"]
 def mark_as_copy(database: Path, mark: BackupMark) -> None:
     """Mark a database, creating it if necessary: the original may be created after the backup. Raises StoreError."""
     try:
-        if not database.exists():
+        if not exists(database):
             database.touch(0o600)
         with closing(sqlite3.connect(database)) as store, store:
             store.execute("CREATE TABLE IF NOT EXISTS backup_marks (height INTEGER, time_ms INTEGER)")
@@ -29,7 +30,7 @@ def mark_as_copy(database: Path, mark: BackupMark) -> None:
 
 def mark_if_never_marked(database: Path) -> None:
     """Mark a database that comes from a backup by release 0.3.0 or earlier, of unknown age. Raises StoreError."""
-    if database.exists():
+    if exists(database):
         try:
             with closing(sqlite3.connect(database)) as store:
                 if _was_marked(store):

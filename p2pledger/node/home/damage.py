@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from p2pledger.home.home import Home
+from p2pledger.home.paths import is_file
 from p2pledger.node.storage.environment import LOST_JOURNAL
 from p2pledger.node.storage.pages import damaged_tables
 from p2pledger.primitives.errors import Divergence, UnusableStore
@@ -17,7 +18,7 @@ def page_damage(store: Path, within_s: float | None = None) -> dict[str, str]:
     """Return a store's damaged tables with a description of each. A store that does not exist has none."""
     data = store / "data.mdb"
     try:
-        return damaged_tables(store, within_s) if data.is_file() and data.stat().st_size else {}
+        return damaged_tables(store, within_s) if is_file(data) and data.stat().st_size else {}
     except UnusableStore as error:
         return {"header": f"it cannot be opened: {error.__cause__ or error}"}
 

@@ -9,6 +9,7 @@ import shutil
 from pathlib import Path
 
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists
 from p2pledger.primitives.errors import ConfigError
 
 SCARCE = 8
@@ -38,7 +39,7 @@ def has_room(home: Home, folder: Path) -> bool:
 
 def require_room(home: Home) -> None:
     """Raise ConfigError if the stores' disk has less than `node.free_mib_min` free."""
-    folder = home.data if home.data.exists() else home.data.parent
+    folder = home.data if exists(home.data) else home.data.parent
     if not has_room(home, folder):
         free_mib, needed_mib = free_bytes(folder) >> 20, home.config.node.free_mib_min
         raise ConfigError(

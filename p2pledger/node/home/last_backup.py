@@ -10,6 +10,7 @@ import msgspec
 
 from p2pledger.home.files import replace_file
 from p2pledger.home.layout import Layout
+from p2pledger.home.paths import glob, is_file
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError
 
@@ -34,8 +35,8 @@ class LastBackup(msgspec.Struct, frozen=True):
 
 def key_hashes(root: Path) -> dict[str, str]:
     """Return the hash of each key file in a home or in its copy, by its path within it. Raises OSError."""
-    paths = [*(root / name for name in (*_KEY_FILES, "medicines.key")), *sorted(root.glob(f"{DEPOSIT_KEYS}deposit-*"))]
-    return {str(path.relative_to(root)): sha256(path.read_bytes().strip()).hex() for path in paths if path.is_file()}
+    paths = [*(root / name for name in (*_KEY_FILES, "medicines.key")), *sorted(glob(root, f"{DEPOSIT_KEYS}deposit-*"))]
+    return {str(path.relative_to(root)): sha256(path.read_bytes().strip()).hex() for path in paths if is_file(path)}
 
 
 def keys_lacking(saved: dict[str, str], root: Path) -> list[str]:

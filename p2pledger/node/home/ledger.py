@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.paths import exists
 from p2pledger.node.home.damage import require_sound_ledger
 from p2pledger.node.storage.ledger import LmdbLedgerStore
 from p2pledger.primitives.errors import ConfigError
@@ -24,7 +25,7 @@ def is_new(home: Home, ledger: LmdbLedgerStore) -> bool:
 @contextmanager
 def stopped_ledger(home: Home) -> Iterator[LmdbLedgerStore]:
     """Open a stopped node's ledger under the home's lock. Raises ConfigError if the node runs or has no ledger."""
-    if not home.ledger.exists():
+    if not exists(home.ledger):
         raise ConfigError(f"{home.ledger} is missing: this node has never taken part in its chain")
     with exclusive_lock(home.layout.lock):
         require_sound_ledger(home)

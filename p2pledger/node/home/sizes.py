@@ -6,6 +6,7 @@ from pathlib import Path
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.health import state_keys as health_keys
 from p2pledger.home.home import Home
+from p2pledger.home.paths import glob, is_dir
 from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.storage.log_file import LOG_BYTES
 from p2pledger.node.storage.sizes import Size, opened, sizes_by_kind, table_sizes
@@ -45,7 +46,7 @@ def home_sizes(home: Home) -> Iterator[tuple[str, Size]]:
             yield "state", one._replace(part=KINDS.get(kind, f"kind {kind:#04x}"))
     for folder, left_out in ((home.data, {home.ledger, home.state}), (home.layout.root, {home.data})):
         for path in sorted(folder.iterdir()):
-            if path.is_dir() and path not in left_out:
+            if is_dir(path) and path not in left_out:
                 yield "home", Size(path.name, _disk_use(path))
 
 
@@ -69,7 +70,7 @@ def _named(table: Size) -> Size:
 def _disk_use(folder: Path) -> int:
     """Return the disk space of all files in a folder tree, ignoring files that are deleted meanwhile."""
     total = 0
-    for path in folder.rglob("*"):
+    for path in glob(folder, "**/*"):
         try:
             total += path.lstat().st_blocks * 512
         except FileNotFoundError:

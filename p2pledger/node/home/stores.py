@@ -13,6 +13,7 @@ from p2pledger.engine.statesync.install import install_staged_state
 from p2pledger.home.files import check_data_folder, make_folder
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import SECOND_DAEMON, exclusive_lock
+from p2pledger.home.paths import exists
 from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.fork_evidence import HaltedOnFork, export_fork_evidence
@@ -196,7 +197,7 @@ def _staging_store(home: Home) -> LmdbStagingStore:
 
 
 def _store_exists(store: Path) -> bool:
-    return (store / "data.mdb").exists()
+    return exists(store / "data.mdb")
 
 
 def _view_record(ledger: LmdbLedgerStore) -> ViewRecord | None:

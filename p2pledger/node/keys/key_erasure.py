@@ -17,6 +17,7 @@ from p2pledger.home.files import create_private, erase_private, put_private, syn
 from p2pledger.home.founding_files import card_to_json
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.paths import exists
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.environment import NodeEnvironment
 from p2pledger.primitives.crypto import SigningKey
@@ -29,7 +30,7 @@ async def erase_ended_key(home: Home, engine: Engine, receipts: Receipts, enviro
     """Wait until this validator has left the set, then erase its key. Raises StoreError if that fails."""
     while not _has_ended(home, engine):
         await receipts.news()
-    if not home.layout.ended.exists() or home.layout.key("consensus").exists():
+    if not exists(home.layout.ended) or exists(home.layout.key("consensus")):
         await environment.disk(partial(_erase, home))
         if isinstance(home.keys.consensus, SigningKey):
             log.info("consensus_key_erased", validator=home.validator)

@@ -15,6 +15,7 @@ from p2pledger.execution import epoch_configs, keys
 from p2pledger.health.key_release import lost_shares
 from p2pledger.health.threshold_key.share_reports import FROM_VERSION
 from p2pledger.home.home import Home
+from p2pledger.home.paths import is_dir
 from p2pledger.network.link import Connected, Frames
 from p2pledger.network.peers import Peer
 from p2pledger.node.home.damage import require_sound_state
@@ -34,7 +35,7 @@ def check_renewal(home: Home) -> None:
 
     The node must be stopped. A home that is not a validator, or has never run, has nothing to lose.
     """
-    if not home.state.is_dir():
+    if not is_dir(home.state):
         return
     require_sound_state(home)
     with closing(LmdbStateStore(home.state, home.founding.chain, home.map_size)) as store, store.snapshot() as state:

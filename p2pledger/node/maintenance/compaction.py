@@ -10,6 +10,7 @@ import structlog
 
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.paths import exists
 from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
 from p2pledger.node.home.ledger import open_ledger
@@ -59,7 +60,7 @@ def compact_stores(home: Home) -> list[CompactedStore]:
     """
     require_sound_stores(home)
     require_room_to_compact(home)
-    if (home.ledger / LOG_NAME).exists():  # The log of a crashed node may still hold pruned operations.
+    if exists(home.ledger / LOG_NAME):  # The log of a crashed node may still hold pruned operations.
         with closing(open_ledger(home)) as ledger:
             ledger.settle()
     return [CompactedStore(path.name, *compacted(path)) for path in (home.ledger, home.state)]

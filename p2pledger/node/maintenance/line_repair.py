@@ -16,6 +16,7 @@ from p2pledger.engine.lines.store import PACK, SHARED, LineSource, LineStore, Ro
 from p2pledger.engine.messages import ChunkCopies
 from p2pledger.execution.logs import LogFormat
 from p2pledger.home.home import Home
+from p2pledger.home.paths import is_file
 from p2pledger.node.home.damage import page_damage
 from p2pledger.node.storage.pages import salvaged_rows
 from p2pledger.node.storage.state_store import LmdbStateStore
@@ -44,7 +45,7 @@ def lines_in(path: Path, logs: LogFormat, chain: ChainId, scratch: Path | None) 
     """
     with ExitStack() as stack:
         data = path / "data.mdb"
-        if not (data.is_file() and data.stat().st_size):
+        if not (is_file(data) and data.stat().st_size):
             yield OtherLines(LineStore(logs, NOTHING))
             return
         recent: Rows = {}

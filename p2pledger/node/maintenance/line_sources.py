@@ -17,6 +17,7 @@ from p2pledger.engine.lines.store import LineStore, loose_rows
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.execution.logs import LogFormat
 from p2pledger.home.home import Home
+from p2pledger.home.paths import glob, is_dir, is_file
 from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.home.damage import described, page_damage
@@ -47,13 +48,13 @@ class LineSources:
     def add(self, path: Path) -> None:
         """Add a file, or all that a folder holds. Raises InvalidInput if that is nothing."""
         try:
-            if not path.is_dir():
+            if not is_dir(path):
                 with path.open("rb") as file:
                     (self.archives if file.read(len(_GZIP)) == _GZIP else self.snapshots).append(path)
                 return
             places = [path, path / "state", path / "data/state", path / "home/data/state"]
-            places += sorted(path.glob("*Z/home/data/state"), reverse=True)
-            stores = [one for one in places if (one / "data.mdb").is_file()]
+            places += sorted(glob(path, "*Z/home/data/state"), reverse=True)
+            stores = [one for one in places if is_file(one / "data.mdb")]
             archives = [one.path for folder in (path, path / "archives") for one in archives_in(folder)]
         except OSError as error:
             raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error

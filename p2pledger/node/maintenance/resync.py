@@ -28,6 +28,7 @@ from p2pledger.execution.contract import Rulebook
 from p2pledger.execution.logs import LogFormat
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.paths import exists
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.home.damage import described, page_damage, require_sound_ledger, require_sound_state
 from p2pledger.node.home.ledger import open_ledger
@@ -89,7 +90,7 @@ class StoppedNode:
 
     def damage(self) -> str | None:
         """Check the whole state store against its own Merkle tree. Return a description of the damage, or None."""
-        if not self._home.state.exists():
+        if not exists(self._home.state):
             return "there is no state store"
         if pages := page_damage(self._home.state):
             return described(self._home.state, pages)
@@ -225,7 +226,7 @@ class StoppedNode:
         """Return the contents of the state store, verified and without log lines. Raises ConfigError."""
         founding = self._home.founding
         try:
-            if not self._home.state.exists():
+            if not exists(self._home.state):
                 raise ConfigError("there is no state store")
             if (pages := page_damage(self._home.state)).keys() - {LINES}:
                 raise ConfigError(described(self._home.state, pages))
@@ -254,7 +255,7 @@ class StoppedNode:
 @contextmanager
 def stopped(home: Home, rules: Rulebook) -> Iterator[StoppedNode]:
     """Open a stopped node's stores. Raises ConfigError if the node is running or has no ledger, or StoreError."""
-    if not home.ledger.exists():
+    if not exists(home.ledger):
         raise ConfigError(f"{home.ledger} is missing, so there is nothing to execute; 'p2pledger start' creates it")
     with ExitStack() as stack:
         stack.enter_context(exclusive_lock(home.layout.lock))

@@ -47,6 +47,7 @@ from p2pledger.execution import keys
 from p2pledger.home.files import make_folder
 from p2pledger.home.home import Home
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.paths import exists, is_file
 from p2pledger.node.application import rules_of
 from p2pledger.node.home.damage import page_damage, require_sound_ledger, require_sound_stores
 from p2pledger.node.home.ledger import is_new, open_ledger
@@ -458,7 +459,7 @@ def install(home: Home, source: BinaryIO) -> SnapshotSummary:
     with exclusive_lock(layout.lock):
         checked = check(founding, source)
         floor = SignFloor(layout.sign_floor)
-        if floor.exists and not home.ledger.exists():
+        if floor.exists and not exists(home.ledger):
             raise ConfigError(
                 f"this key has signed before, but its vote journal {home.ledger} is gone: start once with "
                 "--accept-resign-risk, stop the node, and then install the snapshot"
@@ -530,7 +531,7 @@ def _own_store(home: Home) -> Iterator[LmdbStateStore | None]:
     """Open the home's state store, unless it is missing or damaged, which is the usual reason for a snapshot."""
     store = None
     with suppress(StoreError, ConfigError):
-        if (home.state / "data.mdb").is_file() and not page_damage(home.state):
+        if is_file(home.state / "data.mdb") and not page_damage(home.state):
             store = LmdbStateStore(home.state, home.founding.chain, home.map_size)
     try:
         yield None if store is None or store.is_new or store.is_torn else store

@@ -29,6 +29,7 @@ from p2pledger.engine.messages import ConditionRequest, Inquiry, InquiryAnswer
 from p2pledger.engine.ports import LedgerStore, PutJournal
 from p2pledger.home.files import replace_file
 from p2pledger.home.home import Home
+from p2pledger.home.paths import exists
 from p2pledger.network.link import Connected, Frames
 from p2pledger.network.peers import Peer
 from p2pledger.network.status_api import Report
@@ -106,7 +107,7 @@ def _note_abandoned(file: Path, ledger: LedgerStore) -> None:
     """Record the loss for `doctor` and `member losses`, because the chain itself will show no trace of it."""
     last = ledger.block(ledger.tip())
     line = f"the blocks after height {ledger.tip()}" + ("" if last is None else f", {moment(last.header.time_ms)}")
-    earlier = file.read_text().splitlines() if file.exists() else []
+    earlier = file.read_text().splitlines() if exists(file) else []
     replace_file(file, "".join(f"{one}\n" for one in dict.fromkeys([*earlier, line])).encode())
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple, cast
 
 from p2pledger.home.files import make_folder, sync_folder
+from p2pledger.home.paths import is_dir
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import Height
 
@@ -28,7 +29,7 @@ class ArchiveFile(NamedTuple):
 
 def archives_in(folder: Path) -> list[ArchiveFile]:
     """Return the archives in a folder, ordered by first block. A missing folder has none."""
-    return sorted(one for one in map(archive_named, folder.iterdir() if folder.is_dir() else ()) if one is not None)
+    return sorted(one for one in map(archive_named, folder.iterdir() if is_dir(folder) else ()) if one is not None)
 
 
 def archive_named(path: Path) -> ArchiveFile | None:

@@ -22,6 +22,7 @@ import lmdb
 
 from p2pledger.home.address_space import address_space
 from p2pledger.home.files import make_folder, sync_folder
+from p2pledger.home.paths import exists, is_file
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unavailable, UnusableStore
@@ -118,13 +119,13 @@ class Environment:
         self._failure: str | None = None
         self._lock_file: int | None = None
         data = path / "data.mdb"
-        if not may_create and not (data.is_file() and data.stat().st_size):
+        if not may_create and not (is_file(data) and data.stat().st_size):
             raise ConfigError(
-                f"{data} is {'empty' if data.exists() else 'missing'}, but this node has signed before (its sign floor "
+                f"{data} is {'empty' if exists(data) else 'missing'}, but this node has signed before (its sign floor "
                 f"exists). {LOST_JOURNAL}"
             )
         make_folder(path)
-        map_size = max(map_size, 2 * data.stat().st_size if data.exists() else 0)
+        map_size = max(map_size, 2 * data.stat().st_size if exists(data) else 0)
         try:
             self._env = lmdb.open(
                 str(path), map_size=map_size, max_dbs=len(tables) + len(later) + 1, max_readers=READERS_MAX, mode=0o600
@@ -300,7 +301,7 @@ def compacted(path: Path) -> tuple[int, int]:
     new file, intact. Raises ConfigError if the store is missing, or StoreError.
     """
     data, copy = path / "data.mdb", path.with_name(path.name + ".compact")
-    if not data.is_file():
+    if not is_file(data):
         raise ConfigError(f"{data} is missing")
     before = data.stat().st_size
     shutil.rmtree(copy, ignore_errors=True)

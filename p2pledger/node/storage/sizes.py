@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import lmdb
 
+from p2pledger.home.paths import is_file
 from p2pledger.node.storage.environment import MAP_SIZE, failed
 from p2pledger.primitives.errors import ConfigError
 
@@ -26,7 +27,7 @@ class Size(NamedTuple):
 def opened(path: Path) -> Iterator[lmdb.Environment]:
     """Open a store read-only. The reader is registered with LMDB, so the owner never overwrites what it sees."""
     data = path / "data.mdb"
-    if not data.is_file():
+    if not is_file(data):
         raise ConfigError(f"{data} is missing")
     room = max(MAP_SIZE, 2 * data.stat().st_size)
     try:

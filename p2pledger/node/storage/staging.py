@@ -4,6 +4,7 @@ import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from p2pledger.home.paths import exists
 from p2pledger.node.storage.environment import MAP_SIZE, Environment, seal, unseal
 from p2pledger.primitives.errors import UnusableStore
 from p2pledger.primitives.ids import ChainId
@@ -21,7 +22,7 @@ class LmdbStagingStore:
         self._chain = chain
         self._map_size = map_size
         self._open: Environment | None = None
-        if path.exists():
+        if exists(path):
             self._environment()
 
     def _environment(self) -> Environment:

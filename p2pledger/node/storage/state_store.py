@@ -41,6 +41,7 @@ from p2pledger.chain.receipt import Executed, position_of
 from p2pledger.engine.lines.store import VERIFIED
 from p2pledger.engine.ports import PruningStep, StateFlush
 from p2pledger.home.files import sync_folder
+from p2pledger.home.paths import exists
 from p2pledger.node.storage import state_log
 from p2pledger.node.storage.buffer_choice import fastest_buffer
 from p2pledger.node.storage.buffers import LINE_ROW, MARKS, Buffer, BufferVersion, Changes, Slice, StoredTable
@@ -86,7 +87,7 @@ _GONE, _TORN = b"gone", b"torn"
 
 def replace_store(path: Path, fresh: Path) -> None:
     """Move the complete store `fresh` to `path`, replacing any store there. Both must be closed."""
-    if path.exists():
+    if exists(path):
         path.rename(_old(path))
     fresh.rename(path)
     sync_folder(path.parent)
@@ -98,7 +99,7 @@ def finish_replacing(path: Path) -> None:
 
     Hold the home directory's lock.
     """
-    if not path.exists() and _old(path).exists():
+    if not exists(path) and exists(_old(path)):
         _old(path).rename(path)
     shutil.rmtree(_old(path), ignore_errors=True)
 

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from p2pledger.client.encryption import decrypt
 from p2pledger.home.files import erase_private, sync_folder
 from p2pledger.home.home_lock import exclusive_lock
+from p2pledger.home.paths import exists
 from p2pledger.home.store_settings import Location
 from p2pledger.portal.notices.addresses import ADDRESSES, AddressBook, AddressRow
 from p2pledger.primitives.codec import encode
@@ -39,10 +40,10 @@ def open_addresses(location: Location, custodian: Custodian) -> AddressBook:
     book = AddressBook(Store(location, StoreKeys.derive(custodian.handle_key, "notices")))
     old = location.file.parent / "notices" / "addresses.db"
     imported = old.with_suffix(".imported")
-    if old.exists() or imported.exists():
+    if exists(old) or exists(imported):
         with exclusive_lock(old.with_name("lock"), _IN_USE):
             erase_private(imported)
-            if old.exists():
+            if exists(old):
                 _import(book.store, _read(old, custodian))
                 _rename(old, imported)  # A file that is half overwritten must not have the old name.
                 erase_private(imported)

@@ -17,6 +17,7 @@ from msgspec import structs
 from p2pledger.client.requests import FAULTS
 from p2pledger.health.wire.copy_api import WAIT_MS_MAX, FeedPass, FollowRows, Row, RowChanges
 from p2pledger.home.layout import STATE_COPIES
+from p2pledger.home.paths import exists
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import AccountKey, ChainId, Millis
@@ -142,7 +143,7 @@ class StateCopy:
 
     async def _follow_until_gap(self) -> None:
         """Follow the chain, and delete the file once it has a gap or is damaged."""
-        if not self._path.exists():
+        if not exists(self._path):
             remove_side_files(self._path)
             self._path.touch(0o600)
         try:
@@ -150,7 +151,7 @@ class StateCopy:
                 self._file, self._has_watched = file, self._has_missed_nothing(file.progress)
                 self._progress = file.progress
                 while await self._follow_once():
-                    if file.is_broken or not self._path.exists():
+                    if file.is_broken or not exists(self._path):
                         raise StoreError(f"{self._path} is damaged or was deleted, and will be filled again")
         except StoreError:
             self._path.unlink(missing_ok=True)

@@ -23,6 +23,7 @@ from p2pledger.home.files import (
     sync_folder,
     write_failure,
 )
+from p2pledger.home.paths import exists, glob
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
@@ -160,7 +161,7 @@ class DirectoryStore:
             for number, (name, data) in enumerate(contents.items(), start=1):
                 path = self._path(name)
                 with self._on_disk():
-                    if path.exists():  # Somebody may already rely on it, so replace it durably.
+                    if exists(path):  # Somebody may already rely on it, so replace it durably.
                         self.put(name, data)
                     else:
                         self._make_room(path)
@@ -257,11 +258,11 @@ class DirectoryStore:
 
     def _make_room(self, path: Path) -> None:
         """Create an object's two-digit folder, and remove any temporary file that a crash left for this name."""
-        if path.parent != self._manifests and not path.parent.exists():
+        if path.parent != self._manifests and not exists(path.parent):
             path.parent.mkdir(mode=0o700, exist_ok=True)  # Without parents: a write must not hide a lost store.
             sync_folder(self._objects)
         if path.parent not in self._left:  # Scan only once: a folder may hold many thousands of files.
-            self._left[path.parent] = frozenset(left.name.split(".")[1] for left in path.parent.glob(".*.*"))
+            self._left[path.parent] = frozenset(left.name.split(".")[1] for left in glob(path.parent, ".*.*"))
         if path.name in self._left[path.parent]:
             with suppress(OSError):  # The write does not depend on it.
                 self._sweep(path)

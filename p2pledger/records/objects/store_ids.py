@@ -12,6 +12,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from p2pledger.home.files import create_private, put_private, sync_folder
+from p2pledger.home.paths import exists
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.records.objects.bucket import BucketStore
@@ -28,7 +29,7 @@ _CERTIFIED = "erasure-certified"
 def note_folder(folder: Path) -> None:
     """Give a folder that is in use an id, and register it. A full or read-only disk puts that off."""
     with suppress(OSError, StoreError):
-        if not (folder / ID_FILE).exists():
+        if not exists(folder / ID_FILE):
             with suppress(InvalidInput):  # Another process was faster.
                 create_private(folder / ID_FILE, _new_id())
         _add(register_of(folder), _words(folder / ID_FILE) | ({_MOUNT_POINT} if os.path.ismount(folder) else set()))

@@ -12,6 +12,7 @@ from functools import lru_cache, partial
 from pathlib import Path
 
 from p2pledger.home.files import put_private, sync_folder
+from p2pledger.home.paths import exists, glob
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.records.objects import store_ids
 from p2pledger.records.objects.objects import DirectoryStore
@@ -40,7 +41,7 @@ def mark_volumes(*folders: Path) -> None:
     """Mark those of the folders that are mount points."""
     for folder in filter(os.path.ismount, folders):
         with suppress(OSError, StoreError):  # A full or read-only home must still be readable. The next call retries.
-            if not (marker := _marker_of(folder)).exists():
+            if not exists(marker := _marker_of(folder)):
                 put_private(marker, b"")
                 sync_folder(marker.parent)
 
@@ -63,7 +64,7 @@ def missing_volume(*folders: Path) -> str:
 
 def marked_volumes(*parents: Path) -> list[Path]:
     """Return the marked or registered folders directly below these."""
-    markers = (one for parent in parents for end in (_SUFFIX, store_ids.SUFFIX) for one in parent.glob(f"*{end}"))
+    markers = (one for parent in parents for end in (_SUFFIX, store_ids.SUFFIX) for one in glob(parent, f"*{end}"))
     return sorted({marker.with_suffix("") for marker in markers})
 
 

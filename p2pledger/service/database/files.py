@@ -6,6 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 from p2pledger.home.files import put_private, sync_folder
+from p2pledger.home.paths import exists, is_file
 from p2pledger.primitives.errors import StoreError
 
 SIDE_FILES = ("-journal", "-wal", "-shm")
@@ -24,7 +25,7 @@ def is_moved(file: Path) -> bool:
 
 def is_database(file: Path) -> bool:
     """Return whether a file exists, and is neither empty nor the note that a move has left."""
-    return file.is_file() and file.stat().st_size > 0 and not is_moved(file)
+    return is_file(file) and file.stat().st_size > 0 and not is_moved(file)
 
 
 def leave_note(file: Path) -> None:
@@ -32,7 +33,7 @@ def leave_note(file: Path) -> None:
 
     The database is then overwritten, because what is deleted from the store later must leave no copy on this disk.
     """
-    with file.open("r+b" if file.exists() else "wb") as old:
+    with file.open("r+b" if exists(file) else "wb") as old:
         put_private(file, _NOTE)
         remove_side_files(file)
         sync_folder(file.parent)

@@ -6,6 +6,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Literal
 
+from p2pledger.home.paths import exists, glob
 from p2pledger.home.store_settings import Location, Server
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.service.database.files import is_database
@@ -47,11 +48,11 @@ class StoreFolder:
 
     def is_on_server(self) -> bool:
         """Return whether the main store's data is on a server, even if this process lacks the URL."""
-        return not is_database(self.main.file) and (self.server is not None or (self.root / MARKER).exists())
+        return not is_database(self.main.file) and (self.server is not None or exists(self.root / MARKER))
 
     def embedded(self) -> list[Location]:
         """Return the stores that exist as files, whatever the settings say."""
-        found = (file for pattern in self.files for file in sorted(self.root.glob(pattern)) if is_database(file))
+        found = (file for pattern in self.files for file in sorted(glob(self.root, pattern)) if is_database(file))
         return [self.file_of(file.stem) for file in found]
 
     def file_of(self, name: str) -> Location:

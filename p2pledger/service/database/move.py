@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from p2pledger.home.files import make_folder, sync_folder
+from p2pledger.home.paths import exists
 from p2pledger.home.store_settings import Location, Server
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.service.database import admin, restores
@@ -184,7 +185,7 @@ def join_server(folder: StoreFolder, confirm: Callable[[str], None], progress: P
 
 def _set_aside(file: Path) -> Path:
     names = (file.with_name(f"{file.name}.unused-{number}") for number in count(1))
-    return file.rename(next(name for name in names if not name.exists()))
+    return file.rename(next(name for name in names if not exists(name)))
 
 
 def _copy_and_compare(source: OpenStore, target: OpenStore, progress: Progress) -> Contents:
