@@ -93,8 +93,8 @@ _INCOMPLETE = "The other organisation reports that these results may be incomple
 _NO_DIRECTIVES = "Advance directives are not included, because the other organisation's gateway is too old."
 _LISTED_NAME = re.compile("[A-Za-z]+/[0-9a-f]{16}")
 _DENIALS_MAX = 100_000
-_FOUND_MAX, _FOUND_MS = 10_000, 60_000
-_OLD_RELEASE_MS = 60_000
+_FOUND_MAX, _FOUND_S = 10_000, 60
+_OLD_RELEASE_S = 60
 """How long a gateway that lacks the newest routes is asked in the older way only."""
 T = TypeVar("T")
 _SEARCHED = Grant(Basis.OTHER_CUSTODIAN)
@@ -155,10 +155,9 @@ class RemoteGatewayReader:
     _flights: SingleFlight = field(default_factory=SingleFlight)
 
     def __post_init__(self) -> None:
-        now_ms = self.directory.ledger.time.now_ms
-        object.__setattr__(self, "_denied", TTLCache(_DENIALS_MAX, DENIAL_EVERY_MS, now_ms))
-        object.__setattr__(self, "_found", TTLCache(_FOUND_MAX, _FOUND_MS, now_ms))
-        object.__setattr__(self, "_old_routes", TTLCache(1, _OLD_RELEASE_MS, now_ms))
+        object.__setattr__(self, "_denied", TTLCache(_DENIALS_MAX, DENIAL_EVERY_MS / 1000, trio.current_time))
+        object.__setattr__(self, "_found", TTLCache(_FOUND_MAX, _FOUND_S, trio.current_time))
+        object.__setattr__(self, "_old_routes", TTLCache(1, _OLD_RELEASE_S, trio.current_time))
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading. Raises NOT_FOUND for all others."""
