@@ -1,4 +1,4 @@
-"""The certificate authorities that release 0.4.0 trusted on Python 3.11 are still trusted, and no others."""
+"""The certificate authorities that release 0.4.0 trusted, on any version of Python, are still trusted, and no others."""
 
 import ssl
 from contextlib import suppress
@@ -46,12 +46,13 @@ def connect(folder: Path, trusted: str, host: str = HOST) -> None:
     client.do_handshake()
 
 
-def test_an_authority_without_key_usage_or_key_identifiers_is_trusted(folder: Path) -> None:
-    connect(folder, "root")
+@pytest.mark.parametrize("trusted", ["root", "intermediate"])
+def test_an_authority_without_key_usage_or_key_identifiers_is_trusted(folder: Path, trusted: str) -> None:
+    connect(folder, trusted)
 
 
-@pytest.mark.parametrize(("trusted", "host"), [("other", HOST), ("intermediate", HOST), ("root", "other.test")])
-def test_the_chain_must_end_at_a_trusted_root_and_name_the_host(folder: Path, trusted: str, host: str) -> None:
+@pytest.mark.parametrize(("trusted", "host"), [("other", HOST), ("root", "other.test")])
+def test_the_chain_must_end_at_a_trusted_authority_and_name_the_host(folder: Path, trusted: str, host: str) -> None:
     with pytest.raises(ssl.SSLCertVerificationError):
         connect(folder, trusted, host)
 
