@@ -167,10 +167,10 @@ def _in_resource(resource: object) -> Iterator[Findings]:
 def decoded(data: str) -> bytes:
     """Decode base64 as leniently as readers do, so that a flaw in it cannot hide a document from `examine`."""
     text = data.encode("ascii", "ignore").translate(_FROM_URL_SAFE, _NOT_BASE64)
-    try:
-        return binascii.a2b_base64(_before_padding(text).replace(b"=", b"") + b"==")
-    except binascii.Error:
-        return b""
+    digits = _before_padding(text).replace(b"=", b"")
+    if len(digits) % 4 == 1:  # One digit is less than a byte.
+        digits = digits[:-1]
+    return binascii.a2b_base64(digits + b"==")
 
 
 def _before_padding(text: bytes) -> bytes:

@@ -100,7 +100,7 @@ def refusal(source):
         translate(source)
     message = str(refused.value).splitlines()[0]
     assert not {word for word in re.findall(r"\b[A-Z]\w+", message) if word in NODE_NAMES} - {"Call"}
-    assert advice.for_syntax(ast.AST()) not in message, "this is only for what a later Python adds"
+    assert advice.for_syntax(ast.Load()) not in message, "this is only for what a later Python adds"
     return message
 
 

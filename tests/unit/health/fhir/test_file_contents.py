@@ -156,6 +156,15 @@ def test_characters_after_the_padding_of_base64_do_not_hide_a_document(spaces, r
     assert labels_of(resource) == labels != labels_of(letter(SCAN))
 
 
+@pytest.mark.parametrize("rest", ["Q", "Q=", "Q==="])
+def test_a_stray_digit_after_base64_without_padding_does_not_hide_a_document(rest):
+    document = cda(HIV_TEST)
+    resource = letter(document + b" " * (-len(document) % 3))
+    labels = labels_of(resource)
+    resource["content"][0]["attachment"]["data"] += rest
+    assert labels_of(resource) == labels != labels_of(letter(SCAN))
+
+
 def test_a_tag_below_the_size_limit_is_read_however_the_file_is_cut():
     tag = f'<value a="{"a" * 4_150_000}"/>'
     document = cda(tag * 2 + " " * 4_200_000)
