@@ -220,7 +220,7 @@ def test_keys_are_never_overwritten(members, without):
     """A home made over another would leave a seat of the consortium without its keys."""
     root = members[0][0]
     before = Layout(root).key("account").read_bytes()
-    with without(init_member, "if layout.keys.exists() or"), pytest.raises(InvalidInput, match="not overwritten"):
+    with without(init_member, "if exists(layout.keys) or"), pytest.raises(InvalidInput, match="not overwritten"):
         init_member(root, "Again", "hospital")
     with pytest.raises(InvalidInput, match="already holds keys"):
         init_member(root, "Again", "hospital")
