@@ -76,7 +76,7 @@ class PackageHook(BuildHookInterface):
         command = ["maturin", "build", "--release", "--quiet", "--interpreter", sys.executable, "--out", str(built)]
         has_tools = shutil.which("cargo") and shutil.which("maturin")
         if not has_tools or subprocess.run(command, cwd=Path(self.root, "native"), check=False).returncode:  # noqa: S603
-            problem = "the native code could not be built; it needs Rust 1.88 or newer"
+            problem = "the native code could not be built; it needs Rust 1.100 or newer"
             if os.environ.get(REQUIRE_NATIVE):
                 self.app.abort(problem)
             self.app.display_warning(f"{problem}. p2pledger works without it, but more slowly")
