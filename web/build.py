@@ -13,7 +13,7 @@ from pathlib import Path
 SOURCES = Path(__file__).parent
 ASSETS = SOURCES.parent / "p2pledger" / "portal" / "assets"
 BUILD_TOOLS = {"vite", "@sveltejs/vite-plugin-svelte"}
-INDIRECT = {"clsx", "esm-env", "@kurkle/color", "entities"}
+INDIRECT = {"esm-env", "@kurkle/color", "entities"}
 INDIRECT |= {"brotli", "dfa", "fflate", "linebreak", "png-js", "restructure", "unicode-properties", "unicode-trie"}
 """The dependencies of Svelte, Chart.js, parse5 and PDFKit that end up in the browser."""
 

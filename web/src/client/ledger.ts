@@ -62,7 +62,7 @@ export class Ledger {
 
 /** Fetch the genesis from a portal, and check it against the chain's id. Throws InvalidInput, Unavailable or ProofError. */
 export async function connect(options: ConnectOptions): Promise<Ledger> {
-  if (typeof WebSocket === 'undefined') throw new InvalidInput('this runtime has no WebSocket; use Node.js 22 or later')
+  if (typeof WebSocket === 'undefined') throw new InvalidInput('this runtime has no WebSocket; use Node.js 26 or later')
   const chain = String(options.chain).toLowerCase()
   if (!KEY.test(chain)) throw new InvalidInput("`chain` must be the 64 digits that 'p2pledger genesis show' prints")
   const portals = [options.url].flat().map(portalAt)
