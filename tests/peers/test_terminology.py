@@ -23,7 +23,7 @@ def load(url, name, system, *concepts):
     assert reply.is_success, reply.text
 
 
-def test_tables_are_built_from_hapis_expansions_and_never_from_a_part_of_one(tmp_path):
+def test_tables_are_built_from_all_pages_of_hapis_expansions(tmp_path):
     program, *arguments = java("JpaServer", BUILT / "jpa")
     many = [concept(sctid(number), f"Kind {number}") for number in range(10, 2_510)]
     spanish = concept(sctid(1), "Hebephrenia", designation=[{"language": "es", "value": "esquizofrenia"}])
@@ -37,10 +37,6 @@ def test_tables_are_built_from_hapis_expansions_and_never_from_a_part_of_one(tmp
         load(url, "rxnorm", RXNORM, concept("901", "clozapine 1 MG [Newbrand]"), concept("902", "Newbrand"))
         load(url, "loinc", LOINC, motility, concept(loinc_code(2), "HIV 1 Ab"), concept(loinc_code(3), "Sodium"))
         tables, _ = build(tmp_path, "--server", url)
-        load(url, "rxnorm", RXNORM, *(concept(str(number), "More than HAPI's limit") for number in range(3_100)))
-        with pytest.raises(InvalidInput, match=r"no table of RxNorm was built.*too many codes"):
-            build(tmp_path / "some", "--server", url)
-    assert {path.name for path in (tmp_path / "some" / "labels").iterdir()} == {"snomed-ct.toml", "loinc.toml"}
     assert {*labels_of(SNOMED, (one["code"] for one in many), tables).values()} == {"PSY"}
     assert [*labels_of(SNOMED, map(sctid, (1, 2, 3, 4)), tables).values()] == ["PSY", "COGN", "N", "?"]
     assert labels_of(RXNORM, ("901", "902"), tables) == {"901": "PSY", "902": "PSY"}

@@ -57,8 +57,6 @@ public class JpaServer {
         var settings = new JpaStorageSettings();
         if (TERMINOLOGY) {
             settings.setDeferIndexingForCodesystemsOfSize(100_000);
-            settings.setMaximumExpansionSize(3_000);
-            settings.setPreExpandValueSetsMaxCount(3_000);
         }
         return settings;
     }
