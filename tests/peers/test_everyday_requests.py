@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 _WEIGHTS = f"Observation?patient=bea&code={WEIGHT}"
 _STAYS = "Encounter?location=Location/north&status=in-progress"
 _IN_A_PERIOD = "Patient/bea/$everything?start=2024-01-01&end=2024-12-31&_type=Immunization"
-"""Neither server applies the period. The gateway says so in a warning."""
+"""Neither server applies the period. The gateway says so in a warning, and adds the Patient, which HAPI leaves out."""
 READS = {
     "apps": {
         f"Observation?patient=bea&code={LOINC}|{WEIGHT},{LOINC}|{HEIGHT},{LOINC}|{PRESSURE}&_count=100": 8,
@@ -40,7 +40,7 @@ READS = {
         f"Patient/bea/Observation?code={WEIGHT}": 400,
         "Patient/bea?_summary=true": 1,
         "Patient/bea/_history?_count=1": 1,
-        _IN_A_PERIOD: 3,
+        _IN_A_PERIOD: 2,
         "Composition/letter/$document": 5,
         "ImagingStudy?patient=bea&_include=ImagingStudy:endpoint": 2,
         "Questionnaire?url=urn:example:intake": 1,
@@ -169,6 +169,7 @@ async def test_a_read_finds_what_hapi_finds(hapi: Server, gateway: Server, group
     found = {path: await gateway.get(path) for path in expected}
     if _IN_A_PERIOD in found:
         assert found[_IN_A_PERIOD].pop()["resourceType"] == "OperationOutcome"
+        found[_IN_A_PERIOD].remove(await hapi.get("Patient/bea"))
     different = [path for path in expected if found[path] != expected[path]]
     assert not different, "\n".join(f"{path}: {found[path]!s:.300}, not {expected[path]!s:.300}" for path in different)
 
