@@ -128,10 +128,12 @@ class Consortium(Namespaces):
             assert not ended, f"waiting until {what}: nodes ended {ended}\n{self.logs(*ended)}"
             assert time.monotonic() < deadline, f"waited {PATIENCE_S} s until {what}\n{self.logs(*range(N))}"
 
-    def started_at(self, index: int) -> datetime:
-        """The time of a node's first log line, by its own clock."""
-        first = (self.folder / f"{index}.log").read_text().splitlines()[0]
-        return datetime.fromisoformat(json.loads(first)["timestamp"])
+    def clock_lead_s(self, index: int) -> float:
+        """Return by how much the time in a node's last log line is ahead of the time at which it was written."""
+        log = self.folder / f"{index}.log"
+        written = log.stat()
+        last = log.read_bytes()[: written.st_size].splitlines()[-1]
+        return datetime.fromisoformat(json.loads(last)["timestamp"]).timestamp() - written.st_mtime
 
     def logs(self, *indexes: int) -> str:
         """The last lines of these nodes."""

@@ -58,7 +58,7 @@ def shifted(consortium: Consortium, shift: str) -> float:
     consortium.start(1, 2, 3)
     consortium.start(0, prefix=("faketime", "-f", shift), environ={"FAKETIME_DONT_FAKE_MONOTONIC": "1"})
     consortium.until_height(5, *ALL)
-    return (consortium.started_at(0) - consortium.started_at(1)).total_seconds()
+    return consortium.clock_lead_s(0)
 
 
 def test_a_wrong_clock_within_the_drift_stops_nobody(consortium: Consortium) -> None:
