@@ -38,7 +38,7 @@ their node's turn, so it takes more of them to reach it. A stage's `compare_with
 COMETBFT = Path(__file__).with_name("cometbft")
 COMETBFT_PROGRAM = Path("build/bench/cometbft").absolute()
 INSTALL = {
-    "cometbft": "https://go.dev/dl, 1.21 or newer",
+    "cometbft": "https://go.dev/dl, 1.27 or newer",
     "etcd": "apt-get install etcd-server",
     "postgres": "apt-get install postgresql",
     "pysyncobj": "python -m pip install --require-hashes -r requirements/bench.txt",

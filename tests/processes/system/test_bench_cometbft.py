@@ -56,7 +56,7 @@ def test_cometbft_commits_our_transactions_or_is_named_as_left_out(tmp_path: Pat
     assert done.returncode == 0, done.stdout + done.stderr
     results = load_results(out)
     if shutil.which("go") is None:
-        assert results.missing == [f"{name}: go is not installed: https://go.dev/dl, 1.21 or newer" for name in NAMES]
+        assert results.missing == [f"{name}: go is not installed: https://go.dev/dl, 1.27 or newer" for name in NAMES]
         return
     assert results.missing == []
     assert [one.name for one in results.points] == [f"{name} {load}" for name in NAMES for load in ("peak", "quarter")]
