@@ -1,4 +1,4 @@
-"""The certificate authorities that release 0.4.0 trusted, on any version of Python, are still trusted, and no others."""
+"""The certificate authorities that release 0.4.0 trusted on any Python are still trusted, and no others."""
 
 import ssl
 from contextlib import suppress
