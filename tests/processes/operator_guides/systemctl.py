@@ -5,6 +5,7 @@ they may write and see. It restarts nothing, filters no system calls, fires no t
 systemctl, it fails if any unit of a target does. Each service's pid and log are in /run/units.
 """
 
+import ctypes
 import os
 import select
 import shlex
@@ -19,6 +20,14 @@ from pathlib import Path
 UNITS, RUN = Path(__file__).parents[3] / "packages" / "systemd", Path("/run/units")
 _WRITABLE = ("/var/lib", "/mnt", "/srv")
 """Where the account could write if the unit did not forbid it."""
+_PIDFD_OPEN = 434
+
+
+def pidfd_open(pid):
+    """Return a descriptor that is readable once the process has ended. Some builds of Python lack `os.pidfd_open`."""
+    if (descriptor := ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_OPEN, pid, 0)) < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
 
 
 def settings_of(unit):
@@ -78,7 +87,7 @@ def start_service(unit, settings):
         environment["NOTIFY_SOCKET"] = f"@{unit}"
         process = subprocess.Popen(confined(settings["ExecStart"][0], settings), env=environment, **options)
         (RUN / f"{unit}.pid").write_text(str(process.pid))
-        ended = os.pidfd_open(process.pid)
+        ended = pidfd_open(process.pid)
         while ended not in select.select([notices, ended], [], [])[0]:
             if b"READY=1" in notices.recv(4096).splitlines():
                 return
@@ -108,8 +117,8 @@ def stop(units):
     parts = [path.name for path in UNITS.iterdir() if set(related(path.name, "PartOf")) & set(units)]
     for unit in reversed(in_order([*units, *parts])):
         if (file := RUN / f"{unit}.pid").exists():
-            ended = os.pidfd_open(int(file.read_text()))
-            signal.pidfd_send_signal(ended, signal.SIGTERM)
+            ended = pidfd_open(pid := int(file.read_text()))
+            os.kill(pid, signal.SIGTERM)
             select.select([ended], [], [])
             file.unlink()
 
