@@ -1,5 +1,6 @@
 """The certificate authorities that release 0.4.0 trusted on any Python are still trusted, and no others."""
 
+import hashlib
 import ssl
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -11,6 +12,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 import p2pledger
+from p2pledger.network import authorities
 from p2pledger.network.authorities import verifying_context
 
 HOST = "fhir.city.test"
@@ -35,11 +37,11 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def connect(folder: Path, trusted: str, host: str = HOST) -> None:
+def connect(folder: Path, trusted: str | None, host: str = HOST) -> None:
     serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     serving.load_cert_chain(folder / "chain")
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = verifying_context(folder / trusted).wrap_bio(down, up, server_hostname=host)
+    client = verifying_context(trusted and folder / trusted).wrap_bio(down, up, server_hostname=host)
     for side in (client, serving.wrap_bio(up, down, server_side=True)):
         with suppress(ssl.SSLWantReadError):
             side.do_handshake()
@@ -55,6 +57,22 @@ def test_an_authority_without_key_usage_or_key_identifiers_is_trusted(folder: Pa
 def test_the_chain_must_end_at_a_trusted_authority_and_name_the_host(folder: Path, trusted: str, host: str) -> None:
     with pytest.raises(ssl.SSLCertVerificationError):
         connect(folder, trusted, host)
+
+
+def test_the_systems_authorities_count_unless_others_are_named(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("SSL_CERT_DIR", raising=False)
+    monkeypatch.setattr(authorities, "_SYSTEM_FOLDER", str(folder / "system"))
+    with pytest.raises(ssl.SSLCertVerificationError):
+        connect(folder, None)
+    name = x509.Name.from_rfc4514_string("CN=root").public_bytes()[2:]
+    (folder / "system").mkdir()
+    (folder / "root").copy(folder / "system" / f"{hashlib.sha1(name).digest()[3::-1].hex()}.0")  # as `openssl rehash`
+    connect(folder, None)
+    with pytest.raises(ssl.SSLCertVerificationError):
+        connect(folder, "other")
+    monkeypatch.setenv("SSL_CERT_DIR", str(folder / "nothing"))
+    with pytest.raises(ssl.SSLCertVerificationError):
+        connect(folder, None)
 
 
 def test_no_service_uses_the_defaults_of_its_python() -> None:
