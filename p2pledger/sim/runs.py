@@ -249,7 +249,8 @@ def _run_chunks(kind: Kind, chunks: list[range], jobs: int) -> Iterator[tuple[ra
         for chunk in chunks:
             yield chunk, run_chunk(kind, chunk)
         return
-    with ProcessPoolExecutor(jobs, initializer=_end_with_parent) as pool:
+    # Python's default would import the caller's script again in each worker, and so run it unless it has a guard.
+    with ProcessPoolExecutor(jobs, multiprocessing.get_context("fork"), initializer=_end_with_parent) as pool:
         waiting = iter(chunks)
         running: dict[Future[Tally], range] = {}
         try:

@@ -177,7 +177,7 @@ def test_a_run_that_ends_early_leaves_no_worker_behind() -> None:
 
 
 KILLED_RUN = """
-import multiprocessing, os, signal
+import os, signal
 from p2pledger.sim import Kind, run_many, runs
 
 def reporting(kind, chunk, run_chunk=runs.run_chunk):
@@ -187,7 +187,6 @@ def reporting(kind, chunk, run_chunk=runs.run_chunk):
     return tally
 
 runs.run_chunk = reporting
-multiprocessing.set_start_method("fork")
 kind = Kind(4, "calm", None, 1, workload="registers")
 run_many(kind, range(100), jobs=2, progress=lambda _: os.kill(os.getpid(), signal.SIGKILL))
 """
@@ -203,6 +202,12 @@ def test_a_killed_run_leaves_no_worker_behind() -> None:
             raise
     assert run.returncode == -signal.SIGKILL
     assert output.count(b"(") == output.count(b")") > 0, "a chunk that is cut short leaves its nodes' folders behind"
+
+
+def test_a_script_without_a_main_guard_can_use_several_jobs(tmp_path) -> None:
+    script = tmp_path / "script.py"
+    script.write_text("from p2pledger.sim import *\nprint(run_many(Kind(layer='twins'), range(2), jobs=2).seeds)")
+    assert subprocess.run([sys.executable, script], capture_output=True, text=True, check=True).stdout == "2\n"
 
 
 # The command
