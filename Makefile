@@ -31,7 +31,7 @@ EXTENDED := applications simulate-all peer-checks protocol-experiment mutants mo
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: collect exhaustive test-package package-tools applications remote test-remote test-containers help help-all docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long sim-release peer-checks protocol-experiment model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
+.PHONY: fuzz-python collect exhaustive test-package package-tools applications remote test-remote test-containers help help-all docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step rolling-upgrade released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long sim-release peer-checks protocol-experiment model model-short test-system privacy gateway-faults reference-hospital two-machines guides gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages lint-rust-go lint-shell npm-package system-tools test-pages screenshots requirements clean
 
 DAILY := demo gateway format test test-fast test-full test-system simulate pages reference docs bench
 DESCRIBE = sed -E 's/:.*\#\# /\t/' | expand -t 20
@@ -238,11 +238,13 @@ protocol-experiment: $(VENV)/.dev $(VENV)/.bench  ## the guide "Change the proto
 	$(PY) -m pytest -q tests/simulation --group experiment
 
 $(VENV)/.fuzz: $(VENV)/.dev requirements/fuzz.txt
-	@$(PY) -c 'import sys; sys.exit(0 if sys.version_info < (3, 15) else "Atheris has no build for Python 3.15; run `make clean`, and then `make fuzz PYTHON=python3.14`")'
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/fuzz.txt
 	@touch $@
 
-fuzz: $(VENV)/.fuzz  ## coverage-guided fuzzing of everything that parses outside input, HOURS=1; needs x86-64
+fuzz-python: $(VENV)/.runtime
+	@$(PY) -c 'import sys; sys.exit(0 if sys.version_info < (3, 15) else "Atheris has no build for Python 3.15; run `make clean`, and then `make fuzz PYTHON=python3.14`")'
+
+fuzz: fuzz-python $(VENV)/.fuzz  ## coverage-guided fuzzing of everything that parses outside input, HOURS=1; needs x86-64
 	$(PY) -m tests.generated.fuzz --minutes $$(($(HOURS) * 60))
 
 process: $(VENV)/.dev  ## real node processes over TLS: kills, restarts, cut links
