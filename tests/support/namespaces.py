@@ -33,6 +33,6 @@ def issue_certificate(authority: Path, pem: Path, *hosts: str) -> None:
     """Write a new authority's certificate, and a file with a key and that authority's certificate for the hosts."""
     new = ("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
     key, names = pem.with_name("authority.key"), ",".join(f"DNS:{host}" for host in hosts)
-    sh(*new, "-subj", "/CN=authority", "-keyout", key, "-out", authority)
+    sh(*new, "-subj", "/CN=authority", "-addext", "keyUsage=critical,keyCertSign", "-keyout", key, "-out", authority)
     extensions = ("-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE")
     sh(*new, "-subj", "/CN=server", *extensions, "-CA", authority, "-CAkey", key, "-keyout", pem, "-out", pem)
