@@ -56,6 +56,27 @@ def test_the_package_refuses_a_machine_without_its_python(root: Path) -> None:
     assert refused.returncode == 1 and f"p2pledger needs {python}." in refused.stderr
 
 
+@pytest.mark.parametrize(
+    "linking",
+    [
+        'mount --bind "$prefix" /home/user/python && ln -s "/home/user/python/$program" /mnt/python',
+        'ln -s "$prefix" /home/user/python/link && ln -s "/home/user/python/link/$program" /mnt/python',
+        'mount --bind "$prefix" /home/user/python && ln -s /home/user/python /mnt/link'
+        ' && ln -s "/mnt/link/$program" /mnt/python',
+    ],
+    ids=["installed there", "through a link there", "through a link to there"],
+)
+def test_the_package_refuses_a_python_that_its_units_would_hide(root: Path, linking: str) -> None:
+    python = (root / "opt/p2pledger/bin/python").readlink()
+    preinst = (root / "var/lib/dpkg/info/p2pledger.preinst").read_text().replace(str(python), "/mnt/python")
+    program = python.resolve()
+    places = {"prefix": str(program.parents[1]), "program": f"bin/{program.name}"}
+    empty = "mount -t tmpfs tmpfs /home && mount -t tmpfs tmpfs /mnt && mkdir -p /home/user/python"
+    command = ["unshare", "--mount", "sh", "-c", f'{empty} && {linking} && exec sh -c "$0" preinst install', preinst]
+    refused = subprocess.run(command, env=os.environ | places, capture_output=True, text=True, check=False)
+    assert refused.returncode == 1 and "/mnt/python leads to /home/user/python" in refused.stderr
+
+
 def test_systemd_takes_the_units(root: Path) -> None:
     """Without a warning, and `systemctl enable` has them start with the machine."""
     for unit in UNITS:
