@@ -63,8 +63,9 @@ def test_the_package_refuses_a_machine_without_its_python(root: Path) -> None:
         'ln -s "$prefix" /home/user/python/link && ln -s "/home/user/python/link/$program" /mnt/python',
         'mount --bind "$prefix" /home/user/python && ln -s /home/user/python /mnt/link'
         ' && ln -s "/mnt/link/$program" /mnt/python',
+        'ln -s "$prefix/$program" /home/user/python/python && ln -s /home/user/python/python /mnt/python',
     ],
-    ids=["installed there", "through a link there", "through a link to there"],
+    ids=["installed there", "through a link there", "through a link to there", "through a link to the program"],
 )
 def test_the_package_refuses_a_python_that_its_units_would_hide(root: Path, linking: str) -> None:
     python = (root / "opt/p2pledger/bin/python").readlink()
