@@ -75,6 +75,20 @@ def test_the_systems_authorities_count_unless_others_are_named(folder: Path, mon
         connect(folder, None)
 
 
+@pytest.mark.parametrize("bundle", ["ca-certificates.crt", "ca-bundle.crt"])
+def test_the_systems_bundle_counts_unless_another_is_named(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, bundle: str
+) -> None:
+    monkeypatch.setenv("SSL_CERT_DIR", str(folder / "nothing"))
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    monkeypatch.setattr(authorities, "_SYSTEM_FOLDER", str(folder))
+    (folder / "root").copy(folder / bundle)
+    connect(folder, None)
+    monkeypatch.setenv("SSL_CERT_FILE", str(folder / "other"))
+    with pytest.raises(ssl.SSLCertVerificationError):
+        connect(folder, None)
+
+
 def test_no_service_uses_the_defaults_of_its_python() -> None:
     package = Path(p2pledger.__file__).parent
     users = [
