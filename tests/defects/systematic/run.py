@@ -95,6 +95,8 @@ class Campaign:
     def _baseline(self) -> list[str]:
         """Which test reaches which line, and how long it takes; the tests that fail."""
         tracer = coverage.Coverage(data_file=None, include=[f"{PACKAGE}/*"], config_file=False)
+        # The default core reports a line only for the first test that reaches it.
+        tracer.set_option("run:core", "ctrace")
         tracer.start()
         failed = []
         for name, item in self._items.items():
