@@ -21,6 +21,7 @@ import msgspec
 import trio
 
 from bench import environment, floor
+from bench.floor import Floor
 from bench.load import Due, LoadResult, run_load
 from bench.load_plan import ClientPlan
 from bench.procfs import Usage, confine
@@ -231,7 +232,7 @@ class Agent:
         """Return this process's CPU time if it emulates the network, which is then nearly all of its work."""
         return 0.0 if self._shaper is None else time.process_time()
 
-    async def floor(self, seconds: float) -> floor.Floor:
+    async def floor(self, seconds: float) -> Floor:
         """Measure this machine's raw speed, with one process for each of its validators."""
         return await floor.measure(len(self._members), seconds, self._plan.cores, self._folder)
 

@@ -1,4 +1,4 @@
-"""Within one top-level package, a class name means one thing."""
+"""A name means one thing: a class's within its top-level package, and an annotation's within its class."""
 
 import ast
 from collections import defaultdict
@@ -24,3 +24,38 @@ def test_no_two_public_classes_of_a_package_share_a_name():
                 places[where.partition("/")[0], node.name].append(where)
     assert len(places) > 500
     assert {name: where for name, where in places.items() if len(where) > 1} == {}
+
+
+def test_no_member_of_a_class_hides_a_name_in_its_annotations():
+    """Python evaluates annotations late, when the member has taken the name. The type checker does not notice."""
+    hidden = [
+        f"{path.name}: {kind.name}.{name}"
+        for folder in (PRODUCT, PRODUCT.with_name("bench"))
+        for path in folder.rglob("*.py")
+        for kind in ast.parse(path.read_text(encoding="utf-8")).body
+        if isinstance(kind, ast.ClassDef)
+        for name in members_of(kind) & annotated_with(kind)
+    ]
+    assert hidden == []
+
+
+def members_of(kind):
+    names = set()
+    for node in kind.body:
+        match node:
+            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
+                names.add(name)
+            case ast.AnnAssign(target=ast.Name(id=name), value=ast.expr()) | ast.Assign(targets=[ast.Name(id=name)]):
+                names.add(name)
+    return names
+
+
+def annotated_with(kind):
+    annotations = []
+    for node in kind.body:
+        match node:
+            case ast.FunctionDef() | ast.AsyncFunctionDef():
+                annotations += [node.returns, *(arg.annotation for arg in ast.walk(node.args) if type(arg) is ast.arg)]
+            case ast.AnnAssign():
+                annotations.append(node.annotation)
+    return {node.id for one in annotations if one for node in ast.walk(one) if isinstance(node, ast.Name)}

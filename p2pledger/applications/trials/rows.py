@@ -4,6 +4,7 @@ The format is detected from the content: CSV, REDCap's JSON or XML, CDISC Datase
 `exports`. Everything that a file says about a row ends up in `Row.bytes`, which is what a data cut commits to.
 """
 
+import builtins
 import re
 from collections import deque
 from collections.abc import Iterator, Mapping
@@ -53,7 +54,7 @@ class Row:
     """What else the file says about the row, such as units, repeat keys and a hash of the metadata. None for CSV."""
 
     @property
-    def bytes(self) -> bytes:
+    def bytes(self) -> builtins.bytes:
         """The encoding that a data cut commits to."""
         return canonical([self.participant, self.values, *([self.context] if self.context else [])])
 
