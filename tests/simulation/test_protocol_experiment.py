@@ -28,5 +28,7 @@ def test_the_checker_follows_the_rule_that_it_is_given(monkeypatch):
 def test_the_guide_gives_a_plot_and_a_table(tmp_path):
     assert follow((ROOT / "docs/research/change-the-protocol.md").read_text(), tmp_path, ROOT) == [0, 0, 0, 1, 0, 0]
     (table,) = tmp_path.glob("tmp.*/comparison/comparison.csv")
-    (throughput,) = [row for row in csv.DictReader(table.read_text().splitlines()) if "throughput" in row["figure"]]
-    assert float(throughput["ratio"]) < 1 and throughput["method"] == "simulated"
+    rows = {row["figure"]: row for row in csv.DictReader(table.read_text().splitlines())}
+    median, throughput = rows["p50, ms"], rows["throughput, tx/s"]
+    assert float(median["ratio_low"]) > 1 and median["method"] == "simulated"
+    assert abs(float(throughput["ratio"]) - 1) < float(median["ratio"]) - 1
