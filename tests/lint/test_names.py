@@ -29,14 +29,31 @@ def test_no_two_public_classes_of_a_package_share_a_name():
 def test_no_member_of_a_class_hides_a_name_in_its_annotations():
     """Python evaluates annotations late, when the member has taken the name. The type checker does not notice."""
     hidden = [
-        f"{path.name}: {kind.name}.{name}"
-        for folder in (PRODUCT, PRODUCT.with_name("bench"))
-        for path in folder.rglob("*.py")
-        for kind in ast.parse(path.read_text(encoding="utf-8")).body
-        if isinstance(kind, ast.ClassDef)
-        for name in members_of(kind) & annotated_with(kind)
+        f"{path.name}: {name}"
+        for folder in ("p2pledger", "bench", "examples")
+        for path in PRODUCT.with_name(folder).rglob("*.py")
+        for name in hidden_in(path.read_text(encoding="utf-8"))
     ]
     assert hidden == []
+
+
+@pytest.mark.parametrize(
+    ("source", "hidden"),
+    [
+        ("class Visit:\n def date(self) -> date: ...", ["Visit.date"]),
+        ("class Visit:\n date: date | None = None", ["Visit.date"]),
+        ("class Visit(Struct):\n date: date", ["Visit.date"]),
+        ("class Stay:\n class Visit:\n  def date(self) -> date: ...", ["Visit.date"]),
+        ("@dataclass\nclass Visit:\n date: date", []),
+    ],
+)
+def test_hidden_names_are_found(source, hidden):
+    assert hidden_in(source) == hidden
+
+
+def hidden_in(source):
+    kinds = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.ClassDef)]
+    return [f"{kind.name}.{name}" for kind in kinds for name in members_of(kind) & annotated_with(kind)]
 
 
 def members_of(kind):
@@ -47,6 +64,8 @@ def members_of(kind):
                 names.add(name)
             case ast.AnnAssign(target=ast.Name(id=name), value=ast.expr()) | ast.Assign(targets=[ast.Name(id=name)]):
                 names.add(name)
+            case ast.AnnAssign(target=ast.Name(id=name)) if kind.bases:
+                names.add(name)  # Any base may be a msgspec Struct, where a field without a default is a member too.
     return names
 
 
