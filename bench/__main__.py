@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from bench import comparison_files, tables
-from bench.compare import MARGIN, FigureComparison, changed_conditions, compare
+from bench.compare import MARGIN, FigureComparison, changed_conditions, changed_costs, compare
 from bench.environment import describe, differences
 from bench.goals import judge_all
 from bench.progress import ProgressDisplay
@@ -210,7 +210,7 @@ def compare_runs(arguments: argparse.Namespace) -> int:
     for name in single:
         print(f"alone   {name} is in only one of the runs")
     notes = [f"{folder} is incomplete" for folder, results in runs.items() if not results.is_complete]
-    notes += changed_conditions(before, after)
+    notes += changed_conditions(before, after) + changed_costs(Path(arguments.before), Path(arguments.after))
     words = Counter(line.verdict(arguments.margin) for line in lines)
     if any(line.interval is None for line in lines):
         notes.append("a single round cannot show the noise, so only the margin decided; run with --rounds 5")

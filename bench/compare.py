@@ -8,12 +8,14 @@ their own round, so that a slower machine is not mistaken for a slower ledger.
 import math
 import statistics
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 import msgspec
 
 from bench.confidence import difference, significance_threshold
 from bench.goals import floor_of, latency_unit_ms, outside_us
 from bench.series import FIGURES, Figure, Series, conditions_of, latency_ms, network_of, series_of
+from bench.simulation.costs import COSTS, load_costs
 from bench.stats import ratio
 from bench.summary import PointResult
 
@@ -84,6 +86,14 @@ def changed_conditions(before: Sequence[PointResult], after: Sequence[PointResul
         if changes:
             found.append(f"{earlier.first.name} was set up differently: {'; '.join(changes)}")
     return found
+
+
+def changed_costs(before: Path, after: Path) -> list[str]:
+    """Warn if the runs in these folders were simulated with different costs, which changes every figure."""
+    files = before / COSTS, after / COSTS
+    if not all(file.exists() for file in files) or load_costs(files[0]) == load_costs(files[1]):
+        return []
+    return [f"the runs were simulated with different costs; repeat the second with --calibration {before}"]
 
 
 def _pairs(before: Sequence[PointResult], after: Sequence[PointResult]) -> list[tuple[Series, Series]]:

@@ -2,12 +2,16 @@
 
 from random import Random
 
+import msgspec
 import pytest
 
+from bench.__main__ import main
 from bench.compare import changed_conditions, compare
 from bench.confidence import difference, estimate, t_critical
 from bench.floor import Floor
 from bench.goals import judge_all
+from bench.run import RESULTS, Results
+from bench.simulation.costs import COSTS, CostModel
 from p2pledger.sim.wan import Wan
 from tests.unit.bench.points import point, validator
 
@@ -86,6 +90,19 @@ def test_a_faster_machine_is_not_worse_where_its_speed_does_not_matter(fields):
 def test_a_changed_setup_is_named():
     (note,) = changed_conditions([point()], [point(wan=Wan(preset="europe"))])
     assert "network none -> europe" in note
+
+
+@pytest.mark.parametrize(("vote_us", "is_named"), [(300, False), (600, True)])
+def test_a_changed_cost_model_is_named(tmp_path, monkeypatch, capsys, vote_us, is_named):
+    monkeypatch.chdir(tmp_path)
+    for name, cost in (("first", 300), ("second", vote_us)):
+        costs = CostModel(transaction_us={}, byte_us=None, vote_us=cost, commit_us=500, sync_ms=1, verify_share=0.15)
+        (tmp_path / name).mkdir()
+        (tmp_path / name / COSTS).write_bytes(msgspec.json.encode(costs))
+        (tmp_path / name / RESULTS).write_bytes(msgspec.json.encode(Results("one", "One", [point(is_simulated=True)])))
+    monkeypatch.setattr("sys.argv", ["bench", "compare", "first", "second"])
+    assert main() == 0
+    assert ("different costs; repeat the second with --calibration first" in capsys.readouterr().out) == is_named
 
 
 def test_simulated_results_are_neither_compared_with_measured_ones_nor_judged():
