@@ -354,6 +354,8 @@ class Observer:
                 )
             life.view = record.view
             life.entered_by = record.statements[0].signature if record.statements else b""
+            if record.statements:
+                self._statements.record_entry(life.key, record.statements[0])
         elif record.kind == EVIDENCE_RECORD:
             self._keep_evidence(life, *record.statements)
 

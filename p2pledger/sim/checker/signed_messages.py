@@ -48,6 +48,8 @@ class SignedMessageChecker:
         self._proven: set[bytes] = set()
         self._new_views: dict[tuple[int, int], list[Statement]] = {}
         """All NEW-VIEWs seen, by (epoch, view). A Byzantine primary may send several."""
+        self._opened: dict[tuple[bytes, int, int], Statement] = {}
+        """The NEW-VIEWs with which honest primaries entered their own views, by (author, epoch, view)."""
         self.contradictions: dict[bytes, tuple[Statement, Statement]] = {}
         """The first two conflicting statements of each author that has equivocated."""
 
@@ -138,6 +140,15 @@ class SignedMessageChecker:
         if said.kind == VIEW_CHANGE:
             self._left[said.author] = max(left, moment)
 
+    def record_entry(self, by: bytes, entry: Statement) -> None:
+        """Note the NEW-VIEW with which an honest validator has entered a view, according to its journal.
+
+        A primary that crashes may vote in its view although its NEW-VIEW never reaches the wire. Backups cannot.
+        """
+        term = self._terms.of(entry.epoch)
+        if term is not None and entry.kind == NEW_VIEW and by == entry.author == term.primary(entry.epoch, entry.view):
+            self._opened[by, entry.epoch, entry.view] = entry
+
     def journal_of(self, author: bytes) -> Mapping[tuple[int, int, int, int], bytes]:
         """Return the signed bytes of everything that a validator has ever journalled, by step."""
         return self._durable[author]
@@ -217,7 +228,9 @@ class SignedMessageChecker:
         for said in self._first.values():
             if said.kind != PREPARE or said.view == 0:
                 continue
-            entries = self._new_views.get((said.epoch, said.view), ())
+            entries = self._new_views.get((said.epoch, said.view), [])
+            if own := self._opened.get((said.author, said.epoch, said.view)):
+                entries = [*entries, own]
             if not any(_allows(entry, said) and self.is_signed(entry) for entry in entries):
                 yield said, "prepares what no NEW-VIEW of that view allows"
 

@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
+from p2pledger.consensus.journal import VoteRecord
 from p2pledger.consensus.messages import Commit, Prepare, PrePrepare
 from p2pledger.engine.messages import Agreement
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Epoch, View
 from p2pledger.sim.adversaries.base import Adversary
 from p2pledger.sim.checker import InvariantBroken
@@ -74,6 +76,30 @@ def test_whoever_prepares_what_its_view_does_not_allow_is_convicted() -> None:
     history.utters(history.prepare(3, rival, 1))
     assert set(history.observer.culprits()) == {history.id(2), history.id(3)}
     assert all(what.startswith("prepares what no NEW-VIEW") for what in history.observer.culprits().values())
+
+
+@pytest.mark.parametrize(
+    ("voter", "block", "signer", "is_convicted"),
+    [
+        pytest.param(1, "tip", 1, False, id="the primary prepares its tip"),
+        pytest.param(1, "below", 1, True, id="the primary prepares below its tip"),
+        pytest.param(1, "beside", 1, True, id="the primary prepares beside its tip"),
+        pytest.param(1, "tip", 3, True, id="the signature is wrong"),
+        pytest.param(0, "tip", 1, True, id="a backup cannot know it"),
+    ],
+)
+def test_an_unsent_new_view_excuses_only_its_primary(voter, block, signer, is_convicted) -> None:
+    """A primary may crash between journalling its NEW-VIEW and sending it, and send its PREPARE after the restart."""
+    history = History(3)
+    first = history.header()
+    blocks = {"below": first, "tip": history.header(first), "beside": history.header(first, variant=1)}
+    new_view = history.new_view([history.view_change(seat, 1, blocks["tip"]) for seat in (0, 1, 2)])
+    history.observer.wrote(1, encode(VoteRecord(new_view)))
+    for seat in {1, voter}:
+        entered = replace(history.view_record(1), new_view=history.signed(new_view, by=signer))
+        history.observer.wrote(seat, encode(entered))
+    history.says(history.prepare(voter, blocks[block], 1))
+    assert set(history.observer.culprits()) == ({history.id(voter)} if is_convicted else set())
 
 
 def test_honest_validators_are_never_convicted_by_what_others_sign_for_them() -> None:
