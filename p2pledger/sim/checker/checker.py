@@ -127,6 +127,7 @@ class Observer:
         life.executed = max(life.executed, life.tip)  # the node executes these blocks again without reporting them
         votes: dict[tuple[int, int, int, int], bytes] = {}
         evidence: set[bytes] = set()
+        entries: list[Statement] = []
         for data in journal:
             record = self._record(life, data)
             self._wrote(life, record)
@@ -134,6 +135,10 @@ class Observer:
                 votes[record.statements[0].place] = record.statements[0].signed
             elif record.kind == EVIDENCE_RECORD:
                 evidence.add(record.statements[0].author)
+            elif record.kind == VIEW_RECORD:
+                entries += record.statements
+        for entry in entries:
+            self._statements.restarted_in(life.key, entry)
         lost = lost_votes(life, self._statements.journal_of(life.key), votes)
         if lost or evidence != life.evidence:
             raise InvariantBroken(f"9, I5: the journal of node {node} has lost {lost or 'evidence'} in a restart")
@@ -354,8 +359,6 @@ class Observer:
                 )
             life.view = record.view
             life.entered_by = record.statements[0].signature if record.statements else b""
-            if record.statements:
-                self._statements.record_entry(life.key, record.statements[0])
         elif record.kind == EVIDENCE_RECORD:
             self._keep_evidence(life, *record.statements)
 

@@ -49,7 +49,7 @@ class SignedMessageChecker:
         self._new_views: dict[tuple[int, int], list[Statement]] = {}
         """All NEW-VIEWs seen, by (epoch, view). A Byzantine primary may send several."""
         self._opened: dict[tuple[bytes, int, int], Statement] = {}
-        """The NEW-VIEWs with which honest primaries entered their own views, by (author, epoch, view)."""
+        """The NEW-VIEWs of honest primaries that have restarted in their own views, by (author, epoch, view)."""
         self.contradictions: dict[bytes, tuple[Statement, Statement]] = {}
         """The first two conflicting statements of each author that has equivocated."""
 
@@ -140,13 +140,14 @@ class SignedMessageChecker:
         if said.kind == VIEW_CHANGE:
             self._left[said.author] = max(left, moment)
 
-    def record_entry(self, by: bytes, entry: Statement) -> None:
-        """Note the NEW-VIEW with which an honest validator has entered a view, according to its journal.
+    def restarted_in(self, by: bytes, entry: Statement) -> None:
+        """Note the NEW-VIEW that an honest validator has found in its journal at a restart.
 
-        A primary that crashes may vote in its view although its NEW-VIEW never reaches the wire. Backups cannot.
+        After a crash, a primary may vote in its view although its NEW-VIEW never reaches the wire. Backups cannot.
         """
         term = self._terms.of(entry.epoch)
-        if term is not None and entry.kind == NEW_VIEW and by == entry.author == term.primary(entry.epoch, entry.view):
+        is_own = term is not None and by == entry.author == term.primary(entry.epoch, entry.view)
+        if is_own and entry.kind == NEW_VIEW and self.is_durable(entry):
             self._opened[by, entry.epoch, entry.view] = entry
 
     def journal_of(self, author: bytes) -> Mapping[tuple[int, int, int, int], bytes]:

@@ -78,28 +78,45 @@ def test_whoever_prepares_what_its_view_does_not_allow_is_convicted() -> None:
     assert all(what.startswith("prepares what no NEW-VIEW") for what in history.observer.culprits().values())
 
 
-@pytest.mark.parametrize(
-    ("voter", "block", "signer", "is_convicted"),
-    [
-        pytest.param(1, "tip", 1, False, id="the primary prepares its tip"),
-        pytest.param(1, "below", 1, True, id="the primary prepares below its tip"),
-        pytest.param(1, "beside", 1, True, id="the primary prepares beside its tip"),
-        pytest.param(1, "tip", 3, True, id="the signature is wrong"),
-        pytest.param(0, "tip", 1, True, id="a backup cannot know it"),
-    ],
-)
-def test_an_unsent_new_view_excuses_only_its_primary(voter, block, signer, is_convicted) -> None:
-    """A primary may crash between journalling its NEW-VIEW and sending it, and send its PREPARE after the restart."""
+def is_convicted_without_a_sent_new_view(voter=1, block="tip", signer=1, restarts=True, voted="tip"):
+    """Validator 1 journals a NEW-VIEW for view 1, but never sends it. Then `voter` prepares in that view."""
     history = History(3)
     first = history.header()
     blocks = {"below": first, "tip": history.header(first), "beside": history.header(first, variant=1)}
-    new_view = history.new_view([history.view_change(seat, 1, blocks["tip"]) for seat in (0, 1, 2)])
-    history.observer.wrote(1, encode(VoteRecord(new_view)))
-    for seat in {1, voter}:
-        entered = replace(history.view_record(1), new_view=history.signed(new_view, by=signer))
-        history.observer.wrote(seat, encode(entered))
+    opening = {
+        name: history.new_view([history.view_change(seat, 1, tip) for seat in (0, 1, 2)])
+        for name, tip in blocks.items()
+    }
+    journal = [replace(history.view_record(1), new_view=history.signed(opening["tip"], by=signer))]
+    if voted:
+        history.observer.wrote(1, encode(VoteRecord(opening[voted])))
+        journal += [VoteRecord(opening[voted])] if voter == 1 else []
+    history.observer.wrote(voter, encode(journal[0]))
+    if restarts:
+        history.observer.crashed(voter)
+        history.starts(voter, [], journal)
     history.says(history.prepare(voter, blocks[block], 1))
-    assert set(history.observer.culprits()) == ({history.id(voter)} if is_convicted else set())
+    return history.id(voter) in history.observer.culprits()
+
+
+def test_a_primary_may_prepare_its_tip_if_a_crash_has_kept_its_new_view_off_the_wire():
+    assert not is_convicted_without_a_sent_new_view()
+
+
+@pytest.mark.parametrize(
+    "difference",
+    [
+        pytest.param({"restarts": False}, id="the primary never crashed"),
+        pytest.param({"block": "below"}, id="it prepares below its tip"),
+        pytest.param({"block": "beside"}, id="it prepares beside its tip"),
+        pytest.param({"signer": 3}, id="the signature is wrong"),
+        pytest.param({"voted": "beside"}, id="it has journalled another NEW-VIEW as its own"),
+        pytest.param({"voted": None}, id="it has journalled none as its own"),
+        pytest.param({"voter": 0}, id="a backup cannot know it"),
+    ],
+)
+def test_an_unsent_new_view_excuses_nothing_else(difference):
+    assert is_convicted_without_a_sent_new_view(**difference)
 
 
 def test_honest_validators_are_never_convicted_by_what_others_sign_for_them() -> None:
