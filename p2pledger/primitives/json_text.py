@@ -6,6 +6,7 @@ its reader. It also accepts NaN and infinities, and unpaired surrogates that can
 
 import json
 import re
+from functools import partial
 from typing import Any, NoReturn, TypeVar
 
 import msgspec
@@ -22,11 +23,15 @@ _DEPTH_MAX = 1_000
 T = TypeVar("T")
 
 
-def read_json(text: str, what: str) -> Any:
-    """Parse JSON text strictly, or raise InvalidInput. `what` describes the expected document for the error message."""
+def read_json(text: str, what: str, *, bits: int = 64) -> Any:
+    """Parse JSON text strictly, or raise InvalidInput. `what` describes the expected document for the error message.
+
+    Integers must fit in `bits` bits.
+    """
+    whole = partial(_whole, bits)
     try:
         value = json.loads(
-            text, object_pairs_hook=unique_members, parse_constant=no_constant, parse_int=_whole, parse_float=_finite
+            text, object_pairs_hook=unique_members, parse_constant=no_constant, parse_int=whole, parse_float=_finite
         )
     except (ValueError, RecursionError) as error:
         raise InvalidInput(f"not {what}: {error}") from error
@@ -57,11 +62,11 @@ def _is_too_deep(value: Any) -> bool:
     return True
 
 
-def _whole(digits: str) -> int:
-    """Parse a JSON integer. Raise ValueError if it is too large for any of our formats."""
+def _whole(bits: int, digits: str) -> int:
+    """Parse a JSON integer. Raise ValueError if it is too large."""
     number = int(digits)
-    if not -(2**63) <= number < 2**64:
-        raise ValueError(f"a number of {len(digits)} digits is too large: integers must fit in 64 bits")
+    if not -(1 << bits - 1) <= number < 1 << bits:
+        raise ValueError(f"a number of {len(digits)} digits is too large: integers must fit in {bits} bits")
     return number
 
 

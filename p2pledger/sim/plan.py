@@ -35,7 +35,7 @@ from p2pledger.sim.references import BUILT_IN, build_workload
 from p2pledger.sim.script import Instruction, describe
 from p2pledger.sim.script_runner import check_script
 from p2pledger.sim.spelling import refuse_unknown_keys, unknown
-from p2pledger.sim.steps import Choices, Step
+from p2pledger.sim.steps import CHOICE_BITS, Choices, Step
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 
@@ -173,9 +173,11 @@ class Plan:
     def from_json(cls, text: str) -> "Plan":
         """Parse a scenario file. Raises InvalidInput, saying what is wrong with it."""
         try:
-            content = read_json(text, "a scenario")
+            content = read_json(text, "a scenario", bits=CHOICE_BITS)
             if not isinstance(content, dict):
                 raise InvalidInput("not a scenario: expected a JSON object")
+            # Only recorded random numbers may be wider than usual.
+            read_json(json.dumps({**content, "steps": None, "probes": None}), "a scenario")
             refuse_unknown_keys(content, cls)
             parameters = _parameters_from(content.pop("parameters", {}))
             content.setdefault("steps_include_setup", content.get("steps") is not None)

@@ -23,7 +23,7 @@ LARGEST = -1
 """The choice that gives the largest number of a range, because choices are taken modulo the range."""
 ZEROS_MAX = 64
 """How many zeros follow a step's choices. Random numbers come next, so that a loop that rejects zero still ends."""
-_RECORDED_MAX = 2**256
+CHOICE_BITS = 256
 """Numbers from a wider range are payloads, which would bloat a scenario. A replay draws new ones."""
 _GOLDEN_RATIO = 0.6180339887498949
 
@@ -116,7 +116,7 @@ class ReplayableRandom(Random):
     def _below(self, n: int, draw: Callable[[], int]) -> int:
         given = int(self._given.popleft()) if self._given else None
         value = draw() if given is None or given <= RANGE_MAX < n else given % n
-        self._note(value if n <= _RECORDED_MAX else 0)
+        self._note(value if n <= 1 << CHOICE_BITS else 0)
         return value
 
     def _note(self, value: float) -> None:

@@ -22,6 +22,7 @@ from p2pledger.sim.plan import PROFILES
 from p2pledger.sim.references import BUILT_IN
 from p2pledger.sim.runs import LAYERS
 from p2pledger.sim.shrink import shrunk
+from p2pledger.sim.steps import ReplayableRandom, Step
 from p2pledger.sim.strategies import fault_plans
 from p2pledger.state.view import StateView
 
@@ -52,6 +53,16 @@ def test_a_plan_survives_being_saved(profile: str) -> None:
 def test_any_plan_survives_being_saved(plan: Plan) -> None:
     assert Plan.from_json(plan.to_json()) == plan
     assert len(plan.liars) <= 2
+
+
+def test_the_widest_recorded_numbers_survive_being_saved() -> None:
+    random, drawn = ReplayableRandom(), []
+    random.record(lambda: (random.randbytes(32), random.randbytes(33), random.random()), drawn.append)
+    assert drawn[0][0] > 2**200
+    plan = Plan(1, steps=(Step(0, 0, drawn[0]), Step(1, 1, (2**256 - 1,))), probes=(drawn[0],))
+    assert Plan.from_json(plan.to_json()) == plan
+    with pytest.raises(InvalidInput, match="must fit in 64 bits"):
+        Plan.from_json(Plan(2**64).to_json())
 
 
 def test_equal_plans_are_equal_runs_and_a_log_changes_nothing() -> None:

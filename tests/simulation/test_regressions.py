@@ -20,6 +20,7 @@ FOUND = {
     "asked-sooner-than-answered": "who caught up over one link asked sooner than it was answered, and fell behind",
     "commit-of-another-height": "a liar's COMMIT for another height was taken for a vote by the observer",
     "failed-append-is-on-the-disk": "a failed write had arrived: a restarted node has a block nobody saw it append",
+    "new-view-lost-in-two-crashes": "the observer blamed a primary whose PREPARE had left it, but not its NEW-VIEW",
     "range-without-its-end": "blocks of a range longer than a frame were applied, and then once more when COMMITs came",
     "two-new-views-of-a-twin": "the observer forgot a second NEW-VIEW and blamed those who had entered by it",
 }
