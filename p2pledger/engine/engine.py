@@ -29,6 +29,7 @@ from p2pledger.engine.evidence import Evidence
 from p2pledger.engine.executor import Executor, RootMismatch
 from p2pledger.engine.flush_policy import FlushPolicy
 from p2pledger.engine.gossip import Router
+from p2pledger.engine.late_evidence import LateEvidence
 from p2pledger.engine.lines.keeper import LineKeeper
 from p2pledger.engine.mempool import Mempool
 from p2pledger.engine.message_sender import MessageSender
@@ -115,6 +116,7 @@ class Engine:
         self._account = NodeAccount(founding, node_key, executor, self.admission, timers)
         charter = self.charters.at(Height(ledger.tip() + 1))
         self.evidence = Evidence(charter, self.me, self._account, executor, timers, lambda: self.is_at_tip)
+        self._late_evidence = LateEvidence()
         self._limit = RateLimit(timers)
         self._serving = ObserverFeed(self.router, ledger, timers, self._limit)
         self._transfers = Transfers(founding, executor, ledger, staging, self.router, timers, self._limit)
@@ -488,6 +490,8 @@ class Engine:
 
     def _on_verified(self, verified: replica_event.Verified) -> Iterator[EngineEffect]:
         self._following.on_peer_message(verified.signed.message)
+        if equivocation := self._late_evidence.on_verified(verified.signed, self.replica):
+            yield from self._perform_one(equivocation)
         yield from self._tell(replica_event.Received(verified))
         yield from self._votes.on_verified(verified.signed.message)
         self._is_mere_vote = self._votes.is_short_of_quorum(verified.signed.message)

@@ -81,6 +81,26 @@ def test_a_vote_beyond_the_quorum_is_still_evidence(order, via):
     assert node.notes.count("equivocation_seen") == 1
 
 
+@pytest.mark.parametrize("in_time", [0, 1])
+@pytest.mark.parametrize(("second", "reports"), [(RIVAL, 1), (BLOCK, 0)], ids=["conflicting", "repeated"])
+def test_votes_are_still_evidence_if_their_checks_end_after_the_commit(in_time, second, reports):
+    node = Receiver()
+    world, replica = node.world, node.engine.replica
+    primary = replica.validators.primary(0, 0)
+    liar = next(one.index for one in world.nodes[1:] if one.validator != primary)
+    world.crash(liar)
+    node.vote(liar)
+    node.vote(liar, block=second)
+    assert len(node.jobs) == 2
+    if in_time:
+        node.handle(node.engine.checker.message(node.jobs.pop(0)))
+    world.submit(0)
+    world.run_until(2_000)
+    assert replica.committed >= 1 and not node.engine.evidence.kept
+    node.finish_checks()
+    assert node.notes.count("equivocation_seen") == len(node.engine.evidence.kept) == reports
+
+
 def test_a_block_costs_two_quorums_of_checks_and_a_crash_adds_nothing():
     whole, degraded = block_cost(10, blocks=3), block_cost(10, crashed=1, blocks=3)
     assert max(whole.signature_checks, degraded.signature_checks) <= 2 * 7 + 1
