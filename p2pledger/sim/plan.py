@@ -176,8 +176,6 @@ class Plan:
             content = read_json(text, "a scenario", bits=CHOICE_BITS)
             if not isinstance(content, dict):
                 raise InvalidInput("not a scenario: expected a JSON object")
-            # Only recorded random numbers may be wider than usual.
-            read_json(json.dumps({**content, "steps": None, "probes": None}), "a scenario")
             refuse_unknown_keys(content, cls)
             parameters = _parameters_from(content.pop("parameters", {}))
             content.setdefault("steps_include_setup", content.get("steps") is not None)
@@ -186,6 +184,9 @@ class Plan:
             plan = replace(msgspec.convert(content, cls, strict=False), parameters=parameters)
         except (ValueError, TypeError, AttributeError) as error:
             raise InvalidInput(f"not a scenario: {error}") from error
+        # Only recorded random numbers may be wider than usual.
+        bare = replace(plan, probes=(), steps=plan.steps and tuple(replace(step, choices=()) for step in plan.steps))
+        read_json(bare.to_json(), "a scenario")
         plan.check()
         return plan
 

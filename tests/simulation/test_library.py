@@ -61,8 +61,9 @@ def test_the_widest_recorded_numbers_survive_being_saved() -> None:
     assert drawn[0][0] > 2**200
     plan = Plan(1, steps=(Step(0, 0, drawn[0]), Step(1, 1, (2**256 - 1,))), probes=(drawn[0],))
     assert Plan.from_json(plan.to_json()) == plan
-    with pytest.raises(InvalidInput, match="must fit in 64 bits"):
-        Plan.from_json(Plan(2**64).to_json())
+    for too_wide in (Plan(2**64), Plan(1, steps=(Step(2**64, 0),))):
+        with pytest.raises(InvalidInput, match="must fit in 64 bits"):
+            Plan.from_json(too_wide.to_json())
 
 
 def test_equal_plans_are_equal_runs_and_a_log_changes_nothing() -> None:
