@@ -490,9 +490,11 @@ class Engine:
 
     def _on_verified(self, verified: replica_event.Verified) -> Iterator[EngineEffect]:
         self._following.on_peer_message(verified.signed.message)
-        if equivocation := self._late_evidence.on_verified(verified.signed, self.replica):
-            yield from self._perform_one(equivocation)
         yield from self._tell(replica_event.Received(verified))
+        # Like spares, this is left out of earlier protocol versions, whose simulations must repeat from a seed.
+        rival = self._late_evidence.rival_of(verified.signed) if self._votes.is_enabled else None
+        if rival is not None and rival.message.author not in self.evidence.kept:
+            yield from self._perform_one(do.ReportEquivocation(rival, verified.signed))
         yield from self._votes.on_verified(verified.signed.message)
         self._is_mere_vote = self._votes.is_short_of_quorum(verified.signed.message)
 

@@ -101,10 +101,15 @@ class VoteChecks:
     def _step(self, vote: Ballot) -> _Step:
         key = slot(vote)
         if key not in self._steps:
-            is_open = self._replica.ballots.has_room_for
-            self._steps = {other: step for other, step in self._steps.items() if is_open(step.first)}
+            self._steps = {other: step for other, step in self._steps.items() if self._is_needed(step)}
             self._steps[key] = _Step(vote)
         return self._steps[key]
+
+    def _is_needed(self, step: _Step) -> bool:
+        """Spares outlast their commit by a window, because a rival vote may still be waiting for its check."""
+        replica = self._replica
+        age = replica.committed - step.first.height
+        return replica.ballots.has_room_for(step.first) or (bool(step.spares) and 0 <= age < replica.parameters.window)
 
     def _tally(self, vote: Ballot) -> VoteTally:
         ballots = self._replica.ballots

@@ -5,7 +5,7 @@ from itertools import combinations, permutations
 import pytest
 
 from bench.votes import block_cost
-from p2pledger.consensus.messages import Prepare, Signed, statement
+from p2pledger.consensus.messages import Claim, Prepare, Signed, ViewChange, statement
 from p2pledger.engine.events import FromPeer, Note, VerifyMessage
 from p2pledger.engine.messages import Agreement, LiveLinks
 from p2pledger.primitives.codec import encode
@@ -81,24 +81,66 @@ def test_a_vote_beyond_the_quorum_is_still_evidence(order, via):
     assert node.notes.count("equivocation_seen") == 1
 
 
-@pytest.mark.parametrize("in_time", [0, 1])
-@pytest.mark.parametrize(("second", "reports"), [(RIVAL, 1), (BLOCK, 0)], ids=["conflicting", "repeated"])
-def test_votes_are_still_evidence_if_their_checks_end_after_the_commit(in_time, second, reports):
+def receiver_and_liar():
+    """The liar's node is down, so that it says only what the test sends in its name."""
     node = Receiver()
-    world, replica = node.world, node.engine.replica
-    primary = replica.validators.primary(0, 0)
-    liar = next(one.index for one in world.nodes[1:] if one.validator != primary)
-    world.crash(liar)
-    node.vote(liar)
-    node.vote(liar, block=second)
-    assert len(node.jobs) == 2
+    primary = node.engine.replica.validators.primary(0, 0)
+    liar = next(one.index for one in node.world.nodes[1:] if one.validator != primary)
+    node.world.crash(liar)
+    return node, liar
+
+
+def reports_after_the_commit(node):
+    node.world.submit(0)
+    node.world.run_until(2_000)
+    assert node.engine.replica.committed >= 1 and not node.engine.evidence.kept
+    node.finish_checks()
+    assert node.notes.count("equivocation_seen") == len(node.engine.evidence.kept)
+    return len(node.engine.evidence.kept)
+
+
+@pytest.mark.parametrize("in_time", [0, 1])
+@pytest.mark.parametrize(
+    ("others", "reports"), [([RIVAL], 1), ([BLOCK], 0), ([RIVAL, THIRD] * 20, 1)], ids=["rival", "repeated", "burst"]
+)
+def test_votes_are_still_evidence_if_their_checks_end_after_the_commit(in_time, others, reports):
+    node, liar = receiver_and_liar()
+    for block in (BLOCK, *others):
+        node.vote(liar, block=block)
+    assert len(node.jobs) == 1 + len(others)
     if in_time:
         node.handle(node.engine.checker.message(node.jobs.pop(0)))
+    assert reports_after_the_commit(node) == reports
+
+
+def test_a_spare_is_still_evidence_if_its_rivals_check_ends_after_the_commit():
+    node, liar = receiver_and_liar()
+    others = [index for index in range(1, 7) if index != liar]
+    node.vote(*others)
+    node.jobs.clear()
+    node.vote(liar, block=RIVAL, via=others[0])
+    node.vote(liar)
+    assert len(node.jobs) == 1
+    assert reports_after_the_commit(node) == 1
+
+
+def test_view_changes_are_still_evidence_if_their_checks_end_after_the_view_was_entered():
+    node, liar = receiver_and_liar()
+    world, replica = node.world, node.engine.replica
     world.submit(0)
     world.run_until(2_000)
-    assert replica.committed >= 1 and not node.engine.evidence.kept
+    key, lock = world.consortium.consensus[liar], replica.lock
+    for claim, certificate in ((None, None), (Claim(lock.view, lock.height, lock.block_hash), lock)):
+        change = ViewChange(0, 1, claim, key.public, certificate, None)
+        signed = Signed(change, key.sign(statement(node.engine.chain, change)))
+        node.handle(FromPeer(world.nodes[liar].id, encode(Agreement(signed))))
+    assert len(node.jobs) == 2
+    world.crash(next(one.index for one in world.nodes if one.validator == replica.validators.primary(0, 0)))
+    world.submit(0)
+    world.run_until(8_000)
+    assert replica.view >= 1 and replica.is_active and not node.engine.evidence.kept
     node.finish_checks()
-    assert node.notes.count("equivocation_seen") == len(node.engine.evidence.kept) == reports
+    assert list(node.engine.evidence.kept) == [key.public]
 
 
 def test_a_block_costs_two_quorums_of_checks_and_a_crash_adds_nothing():
