@@ -124,7 +124,7 @@ def test_a_spare_is_still_evidence_if_its_rivals_check_ends_after_the_commit():
     assert reports_after_the_commit(node) == 1
 
 
-def test_view_changes_are_still_evidence_if_their_checks_end_after_the_view_was_entered():
+def test_view_changes_are_still_evidence_if_the_second_check_ends_after_the_view_was_entered():
     node, liar = receiver_and_liar()
     world, replica = node.world, node.engine.replica
     world.submit(0)
@@ -135,6 +135,7 @@ def test_view_changes_are_still_evidence_if_their_checks_end_after_the_view_was_
         signed = Signed(change, key.sign(statement(node.engine.chain, change)))
         node.handle(FromPeer(world.nodes[liar].id, encode(Agreement(signed))))
     assert len(node.jobs) == 2
+    node.handle(node.engine.checker.message(node.jobs.pop(0)))
     world.crash(next(one.index for one in world.nodes if one.validator == replica.validators.primary(0, 0)))
     world.submit(0)
     world.run_until(8_000)
