@@ -7,6 +7,7 @@ import pytest
 from bench.votes import block_cost
 from p2pledger.consensus.messages import Claim, Prepare, Signed, ViewChange, statement
 from p2pledger.engine.events import FromPeer, Note, VerifyMessage
+from p2pledger.engine.late_evidence import REMEMBERED, LateEvidence
 from p2pledger.engine.messages import Agreement, LiveLinks
 from p2pledger.primitives.codec import encode
 from p2pledger.sim.world import World
@@ -142,6 +143,33 @@ def test_view_changes_are_still_evidence_if_the_second_check_ends_after_the_view
     assert replica.view >= 1 and replica.is_active and not node.engine.evidence.kept
     node.finish_checks()
     assert list(node.engine.evidence.kept) == [key.public]
+
+
+@pytest.mark.parametrize(("between", "is_remembered"), [(REMEMBERED - 1, True), (REMEMBERED, False)])
+def test_only_the_latest_messages_of_each_validator_are_remembered(between, is_remembered):
+    def vote(height, block=BLOCK, author=bytes(32)):
+        return Signed(Prepare(0, 0, height, block, author), bytes(64))
+
+    late = LateEvidence()
+    for height in range(1, between + 2):
+        assert late.rival_of(vote(height)) is None
+        assert late.rival_of(vote(height, RIVAL, author=THIRD)) is None
+    assert late.rival_of(vote(1, RIVAL)) == (vote(1) if is_remembered else None)
+
+
+def test_spares_are_forgotten_a_window_after_their_commit():
+    node, liar = receiver_and_liar()
+    world, replica = node.world, node.engine.replica
+    node.vote(*(index for index in range(1, 7) if index != liar), liar)
+
+    def heights_with_spares():
+        return {step.first.height for step in node.engine._votes._steps.values() if step.spares}
+
+    assert heights_with_spares() == {1}
+    for turn in range(1, replica.parameters.window + 3):
+        world.submit(0)
+        world.run_until(500 * turn)
+    assert replica.committed > replica.parameters.window + 1 and 1 not in heights_with_spares()
 
 
 def test_a_block_costs_two_quorums_of_checks_and_a_crash_adds_nothing():
