@@ -145,7 +145,7 @@ class Observer:
         life.is_up = True
         life.is_waiting = self.founding.q > 1
         life.serial = None
-        for gone in (life.answered, life.shown, life.owes_evidence):
+        for gone in (life.answered, life.shown, life.relays, life.owes_evidence):
             gone.clear()
 
     def crashed(self, node: int) -> None:
@@ -282,14 +282,23 @@ class Observer:
         if life.owes_evidence:
             self._demand_evidence(life, at_ms)
         heard = self._bodies.get(body) or self._reader.read_message(body)
+        is_repeated = self._repeats_a_liars_serial(life, heard)
         if heard.origin == life.node or heard.destination not in (None, life.node):
             return  # The node does not open its own relays, or those that it only forwards.
         if heard.kind == INQUIRY_ANSWER:
             self._is_answered(life, source, heard)
         elif heard.origin is not None and source not in self._nodes:
             return  # A liar may have forged the envelope, and the node then need not look inside.
-        elif heard.own is not None and heard.own.author not in self._honest:
+        elif heard.own is not None and heard.own.author not in self._honest and not is_repeated:
             self._note_conflicts(life, at_ms, heard, heard.own)
+
+    def _repeats_a_liars_serial(self, life: CheckedNode, heard: ParsedWireMessage) -> bool:
+        """A node opens one relay for each origin and serial number (P23), but a liar may use a number twice."""
+        if heard.origin is None or any(heard.origin == other.node for other in self._nodes.values()):
+            return False
+        is_known = (heard.origin, heard.relay_serial) in life.relays
+        life.relays.add((heard.origin, heard.relay_serial))
+        return is_known
 
     def _demand_evidence(self, life: CheckedNode, now: int) -> None:
         late = [author for author, until in life.owes_evidence.items() if now > until]

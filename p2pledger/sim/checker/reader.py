@@ -95,6 +95,8 @@ class ParsedWireMessage:
     """False if the message is malformed."""
     destination: bytes | None = None
     """The only node that reads a relayed message, or None if all do."""
+    relay_serial: int | None = None
+    """The number that its origin gave to a relayed message."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,13 +262,16 @@ class Reader:
 
     def _relayed(self, value: tuple[Any, ...]) -> ParsedWireMessage:
         """Parse a relayed message. The relaying node is responsible only for the envelope."""
-        _, origin, destination, _, body, _ = value
+        _, origin, destination, serial, body, _ = value
+        serial = serial if isinstance(serial, int) else None
         try:
             inner = self._message(unpack(body))
         except Unreadable:
-            return ParsedWireMessage(RELAY, origin=sized(origin))
+            return ParsedWireMessage(RELAY, origin=sized(origin), relay_serial=serial)
         if inner.origin is not None:  # A node is shown one of its own relays, and reads only the serial number.
-            return ParsedWireMessage(RELAY, inner.statements, headers=inner.headers, origin=sized(origin))
+            return ParsedWireMessage(
+                RELAY, inner.statements, headers=inner.headers, origin=sized(origin), relay_serial=serial
+            )
         return ParsedWireMessage(
             inner.kind,
             inner.statements,
@@ -276,6 +281,7 @@ class Reader:
             inner.serial,
             sized(origin),
             destination=None if destination is None else sized(destination),
+            relay_serial=serial,
         )
 
     def read_evidence(self, operations: bytes) -> list[tuple[Statement, Statement]]:

@@ -640,6 +640,36 @@ def a_contradiction_counts_in_a_broadcast_unless_that_is_the_nodes_own(is_forged
     _relays_a_second_proposal(1 if is_forged else 2, None)
 
 
+def _relays_a_second_proposal_after_another_relay(origin: int, serial: int, restarts: bool = False) -> None:
+    """The proposal's own relay has the serial number 1."""
+    history = History(0)
+    first, second = (history.propose(history.header(variant=variant)) for variant in (0, 1))
+    earlier = replace(history.relay(origin, None, BatchAnnounce(())), serial=serial)
+    history.receives(3, 2, history.sends(3, earlier))
+    if restarts:
+        history.observer.crashed(2)
+        history.starts(2)
+    history.receives(0, 2, history.utters(first))
+    history.receives(3, 2, history.sends(3, history.relay(origin, None, Agreement(history.signed(second)))))
+    history.now += EVIDENCE_GRACE_MS + 1
+    history.receives(1, 2, encode(BatchAnnounce(())))
+
+
+@breaks("I11: node 2 received conflicting messages")
+def a_contradiction_counts_unless_the_liar_has_used_its_serial_number_before(is_forged: bool) -> None:
+    _relays_a_second_proposal_after_another_relay(0, 7 if is_forged else 1)
+
+
+@breaks("I11: node 2 received conflicting messages")
+def an_honest_nodes_repeated_serial_number_is_no_excuse(is_forged: bool) -> None:
+    _relays_a_second_proposal_after_another_relay(1 if is_forged else 0, 1)
+
+
+@breaks("I11: node 2 received conflicting messages")
+def a_serial_number_from_before_a_restart_is_no_excuse(is_forged: bool) -> None:
+    _relays_a_second_proposal_after_another_relay(0, 1, restarts=is_forged)
+
+
 @breaks("I11: node 2 keeps evidence against an honest")
 def an_honest_validator_is_accused(is_forged: bool) -> None:
     history = History(0)
