@@ -12,7 +12,7 @@ from dataclasses import replace
 from p2pledger.sim.checker import lines, violations
 from p2pledger.sim.checker.blocks import Header, LeaderRule, read_founding, read_transaction, round_robin
 from p2pledger.sim.checker.consents import Listing
-from p2pledger.sim.checker.encoding import Unreadable
+from p2pledger.sim.checker.encoding import Unreadable, holds
 from p2pledger.sim.checker.epochs import KnownEpochs
 from p2pledger.sim.checker.health import HealthChecker
 from p2pledger.sim.checker.leases import Vouching
@@ -294,11 +294,13 @@ class Observer:
 
     def _repeats_a_liars_serial(self, life: CheckedNode, heard: ParsedWireMessage) -> bool:
         """A node opens one relay for each origin and serial number (P23), but a liar may use a number twice."""
-        if heard.origin is None or any(heard.origin == other.node for other in self._nodes.values()):
+        origin = heard.origin
+        if origin is None or heard.envelope is None or any(origin == other.node for other in self._nodes.values()):
             return False
-        is_known = (heard.origin, heard.relay_serial) in life.relays
-        life.relays.add((heard.origin, heard.relay_serial))
-        return is_known
+        serial, signed, signature = heard.envelope
+        if (origin, serial) not in life.relays and holds(origin, signed, signature):
+            life.relays[origin, serial] = signature
+        return life.relays.get((origin, serial), signature) != signature
 
     def _demand_evidence(self, life: CheckedNode, now: int) -> None:
         late = [author for author, until in life.owes_evidence.items() if now > until]

@@ -4,7 +4,7 @@ It is written from docs/reference/formats.md and docs/protocol.md and imports no
 disagreement reveals a mistake in the node, the checker or the documentation. Malformed input raises Unreadable.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Any
 
@@ -34,6 +34,7 @@ _PURPOSE = {
     VIEW_CHANGE: b"p2pl/view-change/1",
     NEW_VIEW: b"p2pl/new-view/1",
 }
+_RELAY_PURPOSE = b"p2pl/relay/1"
 _CERTIFICATE_KINDS = {"prepare": PREPARE, "commit": COMMIT}
 _BLOCK_KINDS = {"pre-prepare": PRE_PREPARE, **_CERTIFICATE_KINDS}
 
@@ -95,8 +96,8 @@ class ParsedWireMessage:
     """False if the message is malformed."""
     destination: bytes | None = None
     """The only node that reads a relayed message, or None if all do."""
-    relay_serial: int | None = None
-    """The number that its origin gave to a relayed message."""
+    envelope: tuple[int, bytes, bytes] | None = None
+    """The serial number, signed bytes and signature of a well-formed relay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +126,7 @@ class Reader:
         self._terms = terms
         chain = terms.newest.chain
         self._prefix = {kind: bytes([len(purpose)]) + purpose + chain for kind, purpose in _PURPOSE.items()}
+        self._relay_prefix = bytes([len(_RELAY_PURPOSE)]) + _RELAY_PURPOSE + chain
         self._certificates: dict[Any, Certificate] = {}
 
     def _statement(
@@ -262,16 +264,22 @@ class Reader:
 
     def _relayed(self, value: tuple[Any, ...]) -> ParsedWireMessage:
         """Parse a relayed message. The relaying node is responsible only for the envelope."""
-        _, origin, destination, serial, body, _ = value
-        serial = serial if isinstance(serial, int) else None
+        _, origin, destination, serial, body, signature = value
+        if type(body) is not bytes:
+            raise Unreadable(f"the content of a relay is not a string of bytes: {body!r:.80}")
+        content = self._relayed_content(origin, destination, body)
+        if type(serial) is not int or not 0 <= serial < 2**63 or type(signature) is not bytes:
+            return content
+        signed = self._relay_prefix + pack((origin, destination, serial, body))
+        return replace(content, envelope=(serial, signed, signature))
+
+    def _relayed_content(self, origin: Any, destination: Any, body: bytes) -> ParsedWireMessage:
         try:
             inner = self._message(unpack(body))
         except Unreadable:
-            return ParsedWireMessage(RELAY, origin=sized(origin), relay_serial=serial)
+            return ParsedWireMessage(RELAY, origin=sized(origin))
         if inner.origin is not None:  # A node is shown one of its own relays, and reads only the serial number.
-            return ParsedWireMessage(
-                RELAY, inner.statements, headers=inner.headers, origin=sized(origin), relay_serial=serial
-            )
+            return ParsedWireMessage(RELAY, inner.statements, headers=inner.headers, origin=sized(origin))
         return ParsedWireMessage(
             inner.kind,
             inner.statements,
@@ -281,7 +289,6 @@ class Reader:
             inner.serial,
             sized(origin),
             destination=None if destination is None else sized(destination),
-            relay_serial=serial,
         )
 
     def read_evidence(self, operations: bytes) -> list[tuple[Statement, Statement]]:
