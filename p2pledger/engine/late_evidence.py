@@ -11,7 +11,7 @@ from p2pledger.consensus.messages import NewView, Signed, contradicts, slot
 from p2pledger.primitives.ids import ValidatorId
 
 REMEMBERED = 64
-"""The messages that are kept for each validator. An honest one signs at most three for each height and view."""
+"""How many messages are kept for each validator. An honest one signs at most three for each height and view."""
 
 
 class LateEvidence:
@@ -23,7 +23,7 @@ class LateEvidence:
     def rival_of(self, signed: Signed) -> Signed | None:
         """Remember a verified message, and return its author's earlier message that contradicts it, if any."""
         message = signed.message
-        if isinstance(message, NewView):  # It can be large, and the replica keeps that of its view.
+        if isinstance(message, NewView):  # Too large to remember, and the replica keeps the current one.
             return None
         latest = self._first[message.author]
         first = latest.setdefault(slot(message), signed)

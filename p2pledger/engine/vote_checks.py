@@ -106,7 +106,7 @@ class VoteChecks:
         return self._steps[key]
 
     def _is_needed(self, step: _Step) -> bool:
-        """Spares outlast their commit by a window, because a rival vote may still be waiting for its check."""
+        """Keep open steps, and spares for a window after the commit: a conflicting vote may still await its check."""
         replica = self._replica
         age = replica.committed - step.first.height
         return replica.ballots.has_room_for(step.first) or (bool(step.spares) and 0 <= age < replica.parameters.window)

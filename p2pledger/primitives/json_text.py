@@ -65,7 +65,7 @@ def _is_too_deep(value: Any) -> bool:
 def _whole(bits: int, digits: str) -> int:
     """Parse a JSON integer. Raise ValueError if it is too large."""
     number = int(digits)
-    if not -(1 << bits - 1) <= number < 1 << bits:
+    if not -(1 << (bits - 1)) <= number < (1 << bits):
         raise ValueError(f"a number of {len(digits)} digits is too large: integers must fit in {bits} bits")
     return number
 

@@ -293,7 +293,7 @@ class Observer:
             self._note_conflicts(life, at_ms, heard, heard.own)
 
     def _repeats_a_liars_serial(self, life: CheckedNode, heard: ParsedWireMessage) -> bool:
-        """A node opens one relay for each origin and serial number (P23), but a liar may use a number twice."""
+        """Record a liar's relay, and return whether a different one had its serial number, so it is dropped (P23)."""
         origin = heard.origin
         if origin is None or heard.envelope is None or any(origin == other.node for other in self._nodes.values()):
             return False
