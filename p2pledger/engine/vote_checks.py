@@ -106,7 +106,10 @@ class VoteChecks:
         return self._steps[key]
 
     def _is_needed(self, step: _Step) -> bool:
-        """Keep open steps, and spares for a window after the commit: a conflicting vote may still await its check."""
+        """Return whether a step is still open, or has spares and was committed less than a window ago.
+
+        A conflicting vote may still await verification at the commit.
+        """
         replica = self._replica
         age = replica.committed - step.first.height
         return replica.ballots.has_room_for(step.first) or (bool(step.spares) and 0 <= age < replica.parameters.window)

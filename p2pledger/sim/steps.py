@@ -24,7 +24,9 @@ LARGEST = -1
 ZEROS_MAX = 64
 """How many zeros follow a step's choices. Random numbers come next, so that a loop that rejects zero still ends."""
 CHOICE_BITS = 256
-"""The width of a recorded number. Wider ones are payloads, which would bloat a scenario. A replay draws new ones."""
+"""The greatest width of a recorded number. Wider ones are payloads that would bloat a scenario, so a replay draws
+new ones.
+"""
 _GOLDEN_RATIO = 0.6180339887498949
 
 

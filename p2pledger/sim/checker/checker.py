@@ -282,25 +282,28 @@ class Observer:
         if life.owes_evidence:
             self._demand_evidence(life, at_ms)
         heard = self._bodies.get(body) or self._reader.read_message(body)
-        is_repeated = self._repeats_a_liars_serial(life, heard)
-        if heard.origin == life.node or heard.destination not in (None, life.node):
-            return  # The node does not open its own relays, or those that it only forwards.
+        if not self._take_relay(life, source, heard):
+            return
         if heard.kind == INQUIRY_ANSWER:
             self._is_answered(life, source, heard)
-        elif heard.origin is not None and source not in self._nodes:
-            return  # A liar may have forged the envelope, and the node then need not look inside.
-        elif heard.own is not None and heard.own.author not in self._honest and not is_repeated:
+        elif heard.own is not None and heard.own.author not in self._honest:
             self._note_conflicts(life, at_ms, heard, heard.own)
 
-    def _repeats_a_liars_serial(self, life: CheckedNode, heard: ParsedWireMessage) -> bool:
-        """Record a liar's relay, and return whether a different one had its serial number, so it is dropped (P23)."""
-        origin = heard.origin
-        if origin is None or heard.envelope is None or any(origin == other.node for other in self._nodes.values()):
-            return False
+    def _take_relay(self, life: CheckedNode, source: int, heard: ParsedWireMessage) -> bool:
+        """Record a relay's serial number, and return whether the node reads the message (P23).
+
+        It reads a message that comes directly. It opens a relay unless that is its own, is forged, has a serial number
+        that it has seen before, or is addressed to another node.
+        """
+        if heard.origin is None or heard.envelope is None:
+            return True
         serial, signed, signature = heard.envelope
-        if (origin, serial) not in life.relays and holds(origin, signed, signature):
-            life.relays[origin, serial] = signature
-        return life.relays.get((origin, serial), signature) != signature
+        if heard.origin == life.node or (heard.origin, serial) in life.relays:
+            return False
+        if source not in self._nodes and not holds(heard.origin, signed, signature):
+            return False
+        life.relays.add((heard.origin, serial))
+        return heard.destination in (None, life.node)
 
     def _demand_evidence(self, life: CheckedNode, now: int) -> None:
         late = [author for author, until in life.owes_evidence.items() if now > until]

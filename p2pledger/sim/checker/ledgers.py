@@ -65,8 +65,8 @@ class CheckedNode:
     answered: set[bytes] = field(default_factory=set)
     shown: dict[tuple[bytes, _Place], bytes] = field(default_factory=dict)
     """The signed bytes that the node has received from Byzantine validators, by author and consensus step."""
-    relays: dict[tuple[bytes, int], bytes] = field(default_factory=dict)
-    """The signature of the first valid relay that the node has received from a Byzantine origin, by serial number."""
+    relays: set[tuple[bytes, int]] = field(default_factory=set)
+    """The origin and serial number of each valid relay that the node has received."""
     owes_evidence: dict[bytes, int] = field(default_factory=dict)
     """For each equivocating validator, the deadline by which this node must have journalled the evidence."""
 
@@ -74,7 +74,7 @@ class CheckedNode:
         """Return an independent copy of this node's record, without the fields that a restart resets."""
         kept = replace(self, evidence=set(self.evidence), state=dict(self.state), is_up=False, is_waiting=False)
         kept.whole, kept.certified = set(self.whole), set(self.certified)
-        return replace(kept, forgotten=set(), serial=None, answered=set(), shown={}, relays={}, owes_evidence={})
+        return replace(kept, forgotten=set(), serial=None, answered=set(), shown={}, relays=set(), owes_evidence={})
 
 
 class Chain:

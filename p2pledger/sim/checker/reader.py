@@ -97,7 +97,7 @@ class ParsedWireMessage:
     destination: bytes | None = None
     """The only node that reads a relayed message, or None if all do."""
     envelope: tuple[int, bytes, bytes] | None = None
-    """The serial number, signed bytes and signature of a well-formed relay."""
+    """The serial number, signed bytes and signature of a relay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,29 +267,22 @@ class Reader:
         _, origin, destination, serial, body, signature = value
         if type(body) is not bytes:
             raise Unreadable(f"the content of a relay is not a string of bytes: {body!r:.80}")
-        content = self._relayed_content(origin, destination, body)
-        if type(serial) is not int or not 0 <= serial < 2**63 or type(signature) is not bytes:
-            return content
         signed = self._relay_prefix + pack((origin, destination, serial, body))
-        return replace(content, envelope=(serial, signed, signature))
+        return replace(
+            self._relayed_content(body),
+            origin=sized(origin),
+            destination=None if destination is None else sized(destination),
+            envelope=(number(serial), signed, sized(signature, 64)),
+        )
 
-    def _relayed_content(self, origin: Any, destination: Any, body: bytes) -> ParsedWireMessage:
+    def _relayed_content(self, body: bytes) -> ParsedWireMessage:
         try:
             inner = self._message(unpack(body))
         except Unreadable:
-            return ParsedWireMessage(RELAY, origin=sized(origin))
+            return ParsedWireMessage(RELAY)
         if inner.origin is not None:  # A node is shown one of its own relays, and reads only the serial number.
-            return ParsedWireMessage(RELAY, inner.statements, headers=inner.headers, origin=sized(origin))
-        return ParsedWireMessage(
-            inner.kind,
-            inner.statements,
-            inner.own,
-            inner.headers,
-            inner.standing,
-            inner.serial,
-            sized(origin),
-            destination=None if destination is None else sized(destination),
-        )
+            return ParsedWireMessage(RELAY, inner.statements, headers=inner.headers)
+        return ParsedWireMessage(inner.kind, inner.statements, inner.own, inner.headers, inner.standing, inner.serial)
 
     def read_evidence(self, operations: bytes) -> list[tuple[Statement, Statement]]:
         """Return the pairs of conflicting signed messages that a validator's node submits as evidence (P14).

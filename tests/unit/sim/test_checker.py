@@ -16,7 +16,7 @@ from p2pledger.consensus.messages import Signed, statement_of
 from p2pledger.engine.messages import Agreement, BatchAnnounce, Certified, Inquiry, InquiryAnswer
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes
+from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Millis, Nonce
 from p2pledger.primitives.merkle import EMPTY_ROOT, root_of_hashes
@@ -638,48 +638,6 @@ def a_contradiction_counts_only_at_its_destination(is_forged: bool) -> None:
 @breaks("I11: node 2 received conflicting messages")
 def a_contradiction_counts_in_a_broadcast_unless_that_is_the_nodes_own(is_forged: bool) -> None:
     _relays_a_second_proposal(1 if is_forged else 2, None)
-
-
-def _relays_a_second_proposal_after_another_relay(origin=0, serial=1, signer=None, is_copy=False, restarts=False):
-    """The proposal's relay has the serial number 1. The liar itself has delivered another relay before."""
-    history = History(0)
-
-    def relay(message, serial, signer):
-        plain = replace(history.relay(origin, None, message), serial=serial)
-        content = encode((plain.origin, None, serial, plain.body))
-        signed = signed_bytes(Domain.RELAY, history.founding.chain, content)
-        return replace(plain, signature=history.node_keys[signer].sign(signed))
-
-    first, second = (history.propose(history.header(variant=variant)) for variant in (0, 1))
-    proposal = Agreement(history.signed(second))
-    earlier = relay(proposal if is_copy else BatchAnnounce(()), serial, origin if signer is None else signer)
-    history.receives(0, 2, history.sends(0, earlier))
-    if restarts:
-        history.observer.crashed(2)
-        history.starts(2)
-    history.receives(0, 2, history.utters(first))
-    history.receives(3, 2, history.sends(3, relay(proposal, 1, origin)))
-    history.now += EVIDENCE_GRACE_MS + 1
-    history.receives(1, 2, encode(BatchAnnounce(())))
-
-
-def test_a_relay_need_not_be_opened_if_the_liar_has_used_its_serial_number_before():
-    _relays_a_second_proposal_after_another_relay()
-
-
-@pytest.mark.parametrize(
-    "difference", [{"serial": 7}, {"origin": 1}, {"signer": 1}, {"is_copy": True}, {"restarts": True}], ids=str
-)
-def test_no_other_earlier_relay_is_an_excuse(difference):
-    with pytest.raises(InvariantBroken, match="I11: node 2 received conflicting messages"):
-        _relays_a_second_proposal_after_another_relay(**difference)
-
-
-@pytest.mark.parametrize("body", [None, 7])
-def test_a_liars_malformed_relay_is_ignored(body):
-    history = History(0)
-    history.receives(0, 2, encode((14, history.node_keys[0].public, None, 1, body, bytes(64))))
-    assert history.observer.culprits() == {}
 
 
 @breaks("I11: node 2 keeps evidence against an honest")

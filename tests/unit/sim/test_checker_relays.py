@@ -1,0 +1,149 @@
+"""The checker and a real router must agree on which relays a node opens (P23)."""
+
+import pytest
+
+from p2pledger.engine.gossip import Router
+from p2pledger.engine.messages import Agreement, BatchAnnounce, Inquiry, InquiryAnswer, parse_message
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.crypto import Domain, signed_bytes
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.checker.checker import EVIDENCE_GRACE_MS
+from tests.unit.sim.histories import History
+
+LIAR, HONEST, RECEIVER, CARRIER = range(4)
+RELAY_TAG = 14
+HARMLESS = encode(BatchAnnounce(()))
+
+
+class Receiver:
+    """Gives the same frames to the checker and to a router."""
+
+    def __init__(self):
+        self.history = History(LIAR)
+        self.ids = [key.public for key in self.history.node_keys]
+        self.restart()
+
+    def restart(self):
+        self.history.observer.crashed(RECEIVER)
+        self.history.starts(RECEIVER)
+        self.router = Router(self.history.founding.chain, self.history.node_keys[RECEIVER], self.ids, 0)
+
+    def relay(self, body=HARMLESS, origin=LIAR, to=None, serial=1, signer=None, cut=0):
+        fields = (self.ids[origin], self.ids[to] if isinstance(to, int) else to, serial, body)
+        key = self.history.node_keys[origin if signer is None else signer]
+        signature = key.sign(signed_bytes(Domain.RELAY, self.history.founding.chain, encode(fields)))
+        return encode((RELAY_TAG, *fields, signature[cut:]))
+
+    def opens(self, source, frame):
+        self.history.receives(source, RECEIVER, frame)
+        try:
+            return self.router.on_relay(self.ids[source], parse_message(frame))[0] is not None
+        except InvalidInput:
+            return False
+
+    def equivocation(self):
+        """Deliver one proposal of the liar, and return another that conflicts with it."""
+        history = self.history
+        first, second = (history.propose(history.header(variant=variant)) for variant in (0, 1))
+        history.receives(LIAR, RECEIVER, history.utters(first))
+        return encode(Agreement(history.signed(second)))
+
+    def owes_evidence(self):
+        self.history.now += EVIDENCE_GRACE_MS + 1
+        try:
+            self.history.receives(HONEST, RECEIVER, HARMLESS)
+        except InvariantBroken as error:
+            if "I11: node 2 received conflicting messages" not in str(error):
+                raise
+            return True
+        return False
+
+
+@pytest.mark.parametrize(
+    ("earlier", "is_opened"),
+    [
+        ({}, False),
+        ({"to": CARRIER}, False),
+        ({"body": b"\xc1"}, False),
+        ({"serial": 0}, True),
+        ({"serial": 7}, True),
+        ({"serial": -1}, True),
+        ({"origin": HONEST}, True),
+        ({"signer": HONEST}, True),
+        ({"cut": 1}, True),
+        ({"to": b"x", "body": b"\xc1"}, True),
+        ({"body": None}, True),
+        ({"body": 7}, True),
+    ],
+    ids=str,
+)
+def test_only_a_valid_relay_of_the_same_origin_uses_up_a_serial_number(earlier, is_opened):
+    node = Receiver()
+    node.opens(LIAR, node.relay(**earlier))
+    assert node.opens(CARRIER, node.relay(node.equivocation())) is is_opened
+    assert node.owes_evidence() is is_opened
+
+
+@pytest.mark.parametrize(
+    ("envelope", "is_opened"),
+    [({}, True), ({"to": RECEIVER}, True), ({"to": CARRIER}, False), ({"signer": HONEST}, False), ({"cut": 1}, False)],
+    ids=str,
+)
+def test_a_relay_that_the_liar_delivers_counts_if_it_is_valid(envelope, is_opened):
+    node = Receiver()
+    assert node.opens(LIAR, node.relay(node.equivocation(), **envelope)) is is_opened
+    assert node.owes_evidence() is is_opened
+
+
+def test_a_copy_of_a_relay_is_not_opened_again():
+    node = Receiver()
+    history = node.history
+    first, second = (history.propose(history.header(variant=variant)) for variant in (0, 1))
+    frame = node.relay(encode(Agreement(history.signed(second))))
+    history.observer.crashed(RECEIVER)
+    history.observer.started(RECEIVER)  # It ignores proposals until its inquiry is answered.
+    history.sends(RECEIVER, Inquiry(9))
+    assert node.opens(LIAR, frame)
+    for peer in (HONEST, CARRIER):
+        history.receives(peer, RECEIVER, encode(InquiryAnswer(9, ())))
+    history.receives(LIAR, RECEIVER, history.utters(first))
+    assert not node.opens(CARRIER, frame)
+    assert not node.owes_evidence()
+
+
+def test_an_honest_origin_may_reuse_a_number_as_after_a_restore():
+    node = Receiver()
+    assert node.opens(CARRIER, node.relay(origin=HONEST))
+    assert not node.opens(CARRIER, node.relay(node.equivocation(), origin=HONEST))
+    assert not node.owes_evidence()
+
+
+def test_a_restart_forgets_serial_numbers():
+    node = Receiver()
+    assert node.opens(LIAR, node.relay())
+    node.restart()
+    assert node.opens(CARRIER, node.relay(node.equivocation()))
+    assert node.owes_evidence()
+
+
+def test_a_relay_that_another_node_received_is_no_excuse():
+    node = Receiver()
+    node.history.receives(LIAR, HONEST, node.relay())
+    assert node.opens(CARRIER, node.relay(node.equivocation()))
+    assert node.owes_evidence()
+
+
+@pytest.mark.parametrize(("serial", "is_opened"), [(1, False), (2, True)])
+def test_a_dropped_relay_answers_no_inquiry(serial, is_opened):
+    node = Receiver()
+    history = node.history
+    history.observer.crashed(RECEIVER)
+    history.observer.started(RECEIVER)
+    history.sends(RECEIVER, Inquiry(9))
+    answer = encode(InquiryAnswer(9, ()))
+    node.opens(CARRIER, node.relay())
+    assert node.opens(CARRIER, node.relay(answer, serial=serial)) is is_opened
+    history.receives(HONEST, RECEIVER, answer)
+    history.receives(LIAR, RECEIVER, node.equivocation())
+    assert node.owes_evidence() is is_opened  # A node that still waits for answers owes none.
