@@ -22,6 +22,7 @@ FOUND = {
     "failed-append-is-on-the-disk": "a failed write had arrived: a restarted node has a block nobody saw it append",
     "new-view-lost-in-two-crashes": "the observer blamed a primary whose PREPARE had left it, but not its NEW-VIEW",
     "range-without-its-end": "blocks of a range longer than a frame were applied, and then once more when COMMITs came",
+    "relay-of-an-outsider": "the observer wanted evidence from a relay that was dropped because no member signed it",
     "relay-serial-used-twice": "the observer wanted evidence from a relay that was dropped for its reused number",
     "two-new-views-of-a-twin": "the observer forgot a second NEW-VIEW and blamed those who had entered by it",
 }

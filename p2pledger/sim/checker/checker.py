@@ -292,13 +292,15 @@ class Observer:
     def _take_relay(self, life: CheckedNode, source: int, heard: ParsedWireMessage) -> bool:
         """Record a relay's serial number, and return whether the node reads the message (P23).
 
-        It reads a message that comes directly. It opens a relay unless that is its own, is forged, has a serial number
-        that it has seen before, or is addressed to another node.
+        It opens a relay only if another member of its epoch signed it, the serial number is new, and it is not
+        addressed to another node. A node also drops very old relays, which the checker does not model.
         """
         if heard.origin is None or heard.envelope is None:
             return True
         serial, signed, signature = heard.envelope
-        if heard.origin == life.node or (heard.origin, serial) in life.relays:
+        if heard.origin == life.node or heard.origin not in self.terms.known(life.view[0]).nodes:
+            return False
+        if (heard.origin, serial) in life.relays:
             return False
         if source not in self._nodes and not holds(heard.origin, signed, signature):
             return False

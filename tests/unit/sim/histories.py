@@ -98,7 +98,7 @@ class History:
         return body
 
     def relay(self, origin: int, destination: int | None, message: PeerMessage) -> Relay:
-        """Wrap a message for a missing link. The signature is invalid, which the checker notices only from a liar."""
+        """Wrap a message with an invalid signature, which the checker verifies only if a liar delivers the relay."""
         ids = [NodeId(key.public) for key in self.node_keys]
         addressee = None if destination is None else ids[destination]
         return Relay(ids[origin], addressee, 1, encode(message), Signature(bytes(64)))

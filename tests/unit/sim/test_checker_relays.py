@@ -1,17 +1,18 @@
 """The checker and a real router must agree on which relays a node opens (P23)."""
 
+import msgpack
 import pytest
 
 from p2pledger.engine.gossip import Router
 from p2pledger.engine.messages import Agreement, BatchAnnounce, Inquiry, InquiryAnswer, parse_message
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.crypto import Domain, signed_bytes
+from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.checker.checker import EVIDENCE_GRACE_MS
 from tests.unit.sim.histories import History
 
-LIAR, HONEST, RECEIVER, CARRIER = range(4)
+LIAR, HONEST, RECEIVER, CARRIER, OUTSIDER = range(5)
 RELAY_TAG = 14
 HARMLESS = encode(BatchAnnounce(()))
 
@@ -21,17 +22,18 @@ class Receiver:
 
     def __init__(self):
         self.history = History(LIAR)
-        self.ids = [key.public for key in self.history.node_keys]
+        self.keys = [*self.history.node_keys, SigningKey(bytes([7]) * 32)]
+        self.ids = [key.public for key in self.keys]
         self.restart()
 
     def restart(self):
         self.history.observer.crashed(RECEIVER)
         self.history.starts(RECEIVER)
-        self.router = Router(self.history.founding.chain, self.history.node_keys[RECEIVER], self.ids, 0)
+        self.router = Router(self.history.founding.chain, self.keys[RECEIVER], self.ids[:OUTSIDER], 0)
 
     def relay(self, body=HARMLESS, origin=LIAR, to=None, serial=1, signer=None, cut=0):
         fields = (self.ids[origin], self.ids[to] if isinstance(to, int) else to, serial, body)
-        key = self.history.node_keys[origin if signer is None else signer]
+        key = self.keys[origin if signer is None else signer]
         signature = key.sign(signed_bytes(Domain.RELAY, self.history.founding.chain, encode(fields)))
         return encode((RELAY_TAG, *fields, signature[cut:]))
 
@@ -68,7 +70,7 @@ class Receiver:
         ({"body": b"\xc1"}, False),
         ({"serial": 0}, True),
         ({"serial": 7}, True),
-        ({"serial": -1}, True),
+        ({"serial": True}, True),
         ({"origin": HONEST}, True),
         ({"signer": HONEST}, True),
         ({"cut": 1}, True),
@@ -87,7 +89,15 @@ def test_only_a_valid_relay_of_the_same_origin_uses_up_a_serial_number(earlier, 
 
 @pytest.mark.parametrize(
     ("envelope", "is_opened"),
-    [({}, True), ({"to": RECEIVER}, True), ({"to": CARRIER}, False), ({"signer": HONEST}, False), ({"cut": 1}, False)],
+    [
+        ({}, True),
+        ({"to": RECEIVER}, True),
+        ({"to": CARRIER}, False),
+        ({"signer": HONEST}, False),
+        ({"cut": 1}, False),
+        ({"origin": OUTSIDER}, False),
+        ({"origin": RECEIVER}, False),
+    ],
     ids=str,
 )
 def test_a_relay_that_the_liar_delivers_counts_if_it_is_valid(envelope, is_opened):
@@ -102,7 +112,7 @@ def test_a_copy_of_a_relay_is_not_opened_again():
     first, second = (history.propose(history.header(variant=variant)) for variant in (0, 1))
     frame = node.relay(encode(Agreement(history.signed(second))))
     history.observer.crashed(RECEIVER)
-    history.observer.started(RECEIVER)  # It ignores proposals until its inquiry is answered.
+    history.observer.started(RECEIVER)  # The checker demands no evidence until the inquiry is answered.
     history.sends(RECEIVER, Inquiry(9))
     assert node.opens(LIAR, frame)
     for peer in (HONEST, CARRIER):
@@ -134,8 +144,16 @@ def test_a_relay_that_another_node_received_is_no_excuse():
     assert node.owes_evidence()
 
 
-@pytest.mark.parametrize(("serial", "is_opened"), [(1, False), (2, True)])
-def test_a_dropped_relay_answers_no_inquiry(serial, is_opened):
+def test_an_honest_node_must_not_forward_a_malformed_relay():
+    node = Receiver()
+    with pytest.raises(InvariantBroken, match="I12"):
+        node.history.sends(CARRIER, msgpack.unpackb(node.relay(cut=1), use_list=False))
+
+
+@pytest.mark.parametrize(
+    ("envelope", "is_opened"), [({}, False), ({"serial": 2}, True), ({"serial": 2, "signer": HONEST}, False)], ids=str
+)
+def test_a_dropped_relay_answers_no_inquiry(envelope, is_opened):
     node = Receiver()
     history = node.history
     history.observer.crashed(RECEIVER)
@@ -143,7 +161,7 @@ def test_a_dropped_relay_answers_no_inquiry(serial, is_opened):
     history.sends(RECEIVER, Inquiry(9))
     answer = encode(InquiryAnswer(9, ()))
     node.opens(CARRIER, node.relay())
-    assert node.opens(CARRIER, node.relay(answer, serial=serial)) is is_opened
+    assert node.opens(LIAR, node.relay(answer, **envelope)) is is_opened
     history.receives(HONEST, RECEIVER, answer)
     history.receives(LIAR, RECEIVER, node.equivocation())
     assert node.owes_evidence() is is_opened  # A node that still waits for answers owes none.
