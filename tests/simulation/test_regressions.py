@@ -18,13 +18,13 @@ SCENARIOS = Path(__file__).parent / "scenarios"
 FOUND = {
     "access-expires-before-it-is-checked": "the workload demanded an access that a block of the same turn had expired",
     "asked-sooner-than-answered": "who caught up over one link asked sooner than it was answered, and fell behind",
-    "commit-of-another-height": "a liar's COMMIT for another height was taken for a vote by the observer",
+    "commit-of-another-height": "a liar's COMMIT for another height was taken for a vote by the checker",
     "failed-append-is-on-the-disk": "a failed write had arrived: a restarted node has a block nobody saw it append",
-    "new-view-lost-in-two-crashes": "the observer blamed a primary whose PREPARE had left it, but not its NEW-VIEW",
+    "new-view-lost-in-two-crashes": "the checker blamed a primary whose PREPARE had left it, but not its NEW-VIEW",
     "range-without-its-end": "blocks of a range longer than a frame were applied, and then once more when COMMITs came",
-    "relay-of-an-outsider": "the observer wanted evidence from a relay that was dropped because no member signed it",
-    "relay-serial-used-twice": "the observer wanted evidence from a relay that was dropped for its reused number",
-    "two-new-views-of-a-twin": "the observer forgot a second NEW-VIEW and blamed those who had entered by it",
+    "relay-of-an-outsider": "the checker wanted evidence from a relay that was dropped because no member signed it",
+    "relay-serial-used-twice": "the checker wanted evidence from a relay that was dropped for its reused number",
+    "two-new-views-of-a-twin": "the checker forgot a second NEW-VIEW and blamed those who had entered by it",
 }
 """What each scenario file showed when it was saved."""
 LONG = {"asked-sooner-than-answered", "range-without-its-end"}

@@ -292,8 +292,9 @@ class Observer:
     def _take_relay(self, life: CheckedNode, source: int, heard: ParsedWireMessage) -> bool:
         """Record a relay's serial number, and return whether the node reads the message (P23).
 
-        It opens a relay only if another member of its epoch signed it, the serial number is new, and it is not
-        addressed to another node. A node also drops very old relays, which the checker does not model.
+        A node opens a relay only if another validator of its epoch signed it, the serial number is new, and the relay
+        is not addressed to another node. It also drops relays older than those it remembers. The checker does not model
+        that, so it wrongly reports I11 if an adversary holds a conflicting relay back for that long.
         """
         if heard.origin is None or heard.envelope is None:
             return True

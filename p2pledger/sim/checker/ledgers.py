@@ -66,7 +66,7 @@ class CheckedNode:
     shown: dict[tuple[bytes, _Place], bytes] = field(default_factory=dict)
     """The signed bytes that the node has received from Byzantine validators, by author and consensus step."""
     relays: set[tuple[bytes, int]] = field(default_factory=set)
-    """The origin and serial number of each valid relay that the node has received."""
+    """The origin and serial number of each valid relay that the node has received from a validator of its epoch."""
     owes_evidence: dict[bytes, int] = field(default_factory=dict)
     """For each equivocating validator, the deadline by which this node must have journalled the evidence."""
 

@@ -2,12 +2,16 @@
 
 import msgpack
 import pytest
+from msgspec.structs import replace
 
+from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.consensus.messages import Prepare
 from p2pledger.engine.gossip import Router
 from p2pledger.engine.messages import Agreement, BatchAnnounce, Inquiry, InquiryAnswer, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import BlockHash, Epoch, Height, View
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.checker.checker import EVIDENCE_GRACE_MS
 from tests.unit.sim.histories import History
@@ -103,6 +107,31 @@ def test_only_a_valid_relay_of_the_same_origin_uses_up_a_serial_number(earlier, 
 def test_a_relay_that_the_liar_delivers_counts_if_it_is_valid(envelope, is_opened):
     node = Receiver()
     assert node.opens(LIAR, node.relay(node.equivocation(), **envelope)) is is_opened
+    assert node.owes_evidence() is is_opened
+
+
+@pytest.mark.parametrize(
+    ("epoch", "origin", "is_opened"),
+    [(0, CARRIER, True), (0, OUTSIDER, False), (1, CARRIER, False), (1, OUTSIDER, True)],
+)
+def test_the_receivers_own_epoch_decides_whose_relays_it_opens(epoch, origin, is_opened):
+    """In epoch 1, which another node has entered already, the outsider runs the carrier's validator."""
+    node = Receiver()
+    history = node.history
+    founding = history.founding
+    seats = list(founding.validators.members)
+    seats[CARRIER] = replace(seats[CARRIER], node=node.ids[OUTSIDER])
+    following = NextEpochConfig(founding.genesis.version, Epoch(1), Height(2), tuple(seats), founding.parameters)
+    last = replace(history.header(), next_validators_hash=following.hash)
+    history.commits(last, nodes=[HONEST, RECEIVER] if epoch else [HONEST])
+    history.observer.entered(HONEST, encode(following))
+    if epoch:
+        history.observer.entered(RECEIVER, encode(following))
+        history.asks(RECEIVER)
+        node.router.follow(following.after(last))
+    votes = [Prepare(Epoch(epoch), View(0), Height(2), BlockHash(fill * 32), history.id(LIAR)) for fill in (b"a", b"b")]
+    history.receives(LIAR, RECEIVER, history.utters(votes[0]))
+    assert node.opens(LIAR, node.relay(encode(Agreement(history.signed(votes[1]))), origin=origin)) is is_opened
     assert node.owes_evidence() is is_opened
 
 
