@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from p2pledger import aio as aio
     from p2pledger.sdk import *  # noqa: F403
 
-__version__ = "0.5.0"
+__version__ = "0.6.0.dev0"
 NATIVE = "P2PLEDGER_NATIVE"
 USES_NATIVE = os.environ.get(NATIVE) != "off"
 """Whether to use the optional Rust extension (`native/`) if it is installed. It changes only the speed."""

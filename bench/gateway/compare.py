@@ -37,7 +37,7 @@ from p2pledger.client.concurrency import gather
 from p2pledger.demo.r4_server import BASE
 from p2pledger.primitives.errors import Unavailable
 
-RELEASES = {"0.2.0": "16bba46", "0.3.0": "7b31eeec", "0.4.0": "fee70294"}
+RELEASES = {"0.2.0": "16bba46", "0.3.0": "7b31eeec", "0.4.0": "fee70294", "0.5.0": "c4a1e3a3"}
 _PARTS = ("gateway", "vault service", "four nodes")
 _REST_S = {"overlay": 0.5, "vault": 2.5}
 """How long the stores must be unchanged. Validators report their key releases after two seconds."""

@@ -8,7 +8,9 @@ from p2pledger.health.registry import decode_event
 from tests.releases.consortium import Consortium
 
 _SECOND = ("access", "consent", "break-glass", "recovery", "release", "erasure", "integrity")
-TOPICS = {"0.2.0": _SECOND, "0.3.0": (*_SECOND, "contract"), "0.4.0": (*_SECOND, "contract", "consent-settings")}
+_THIRD = (*_SECOND, "contract")
+_FOURTH = (*_THIRD, "consent-settings")
+TOPICS = {"0.2.0": _SECOND, "0.3.0": _THIRD, "0.4.0": _FOURTH, "0.5.0": _FOURTH}
 
 
 @dataclass(frozen=True)

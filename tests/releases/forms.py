@@ -13,12 +13,8 @@ from typing import Any, get_args
 from msgspec import inspect
 from msgspec.structs import asdict
 
+from p2pledger.health.wire.api import Reply
 from p2pledger.primitives.codec import Record
-
-if __name__ == "__main__":  # Every release since 0.4.0 has this path.
-    from p2pledger.health_wire.api import Reply
-else:
-    from p2pledger.health.wire.api import Reply
 
 _PACKAGES = ("p2pledger.chain", "p2pledger.execution", "p2pledger.health")
 _LEFT_OUT = ("p2pledger.health.fhir.", "p2pledger.health.threshold.", "p2pledger.health.wire.")

@@ -16,7 +16,7 @@ import pytest
 
 from p2pledger.demo.cluster import node_environ
 
-COMMITS = {"0.2.0": "16bba46", "0.3.0": "7b31eeec", "0.4.0": "24707272"}
+COMMITS = {"0.2.0": "16bba46", "0.3.0": "7b31eeec", "0.4.0": "24707272", "0.5.0": "c4a1e3a3"}
 _CHECKOUT = Path(__file__).parents[2]
 _SCRIPTS = Path(__file__).with_name("released")
 

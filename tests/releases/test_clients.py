@@ -51,7 +51,7 @@ def test_both_releases_can_start_at_an_event_that_only_one_of_them_knows(consort
         feeds.check(consortium, release, ("recovery",), first=first)
 
 
-@pytest.mark.parametrize(("release", "version"), [("0.2.0", 2), ("0.3.0", 3), ("0.4.0", 4)])
+@pytest.mark.parametrize(("release", "version"), [("0.2.0", 2), ("0.3.0", 3), ("0.4.0", 4), ("0.5.0", 4)])
 def test_blocks_have_every_event_that_the_release_knows(consortium: Consortium, release: str, version: int) -> None:
     events = feeds.events_of(consortium, release)
     tags = consortium.library(release, "read_blocks", consortium.chain.height)

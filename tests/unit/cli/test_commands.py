@@ -16,7 +16,7 @@ from p2pledger.cli.main import root
 RELEASED = dict(
     line.rsplit(" ", 1) for line in Path(__file__).with_name("released_commands.txt").read_text().splitlines()
 )
-"""Every command line of releases 0.1.0 to 0.4.0, and whether it is a "group" or a "command"."""
+"""Every command line of releases 0.1.0 to 0.5.0, and whether it is a "group" or a "command"."""
 
 
 def find(path):
